@@ -24,6 +24,7 @@
 //!   `traceparent`. `audit` logs who changed scripts, policies and members.
 
 mod app;
+mod coordination;
 mod dispatch;
 mod endpoints;
 mod handlers;
@@ -35,7 +36,6 @@ mod response;
 mod run;
 mod server;
 pub mod start;
-mod waiting;
 
 #[cfg(test)]
 mod tests;

@@ -18,7 +18,7 @@ use super::request::head::RequestHead;
 use super::response::Outcome;
 use super::response::failure::unknown_encoding_response;
 use super::server::state::ServerState;
-use super::{dispatch, waiting};
+use super::{coordination, dispatch};
 
 pub(super) const TRACE: HeaderName = HeaderName::from_static(paths::TRACE);
 const SERVER_TIMING: HeaderName = HeaderName::from_static("server-timing");
@@ -78,7 +78,9 @@ async fn run(
         Ok(endpoint) => {
             body.limit_to(endpoint.limit, server.value_bytes_max);
             match endpoint.waits.filter(|_| head.origin.hops == 0) {
-                Some(waits) => waiting::run(server, head, &mut body, endpoint, waits).boxed().await,
+                Some(waits) => {
+                    coordination::run(server, head, &mut body, endpoint, waits).boxed().await
+                }
                 None => dispatch::dispatch(server, head, &mut body, endpoint).await,
             }
         }

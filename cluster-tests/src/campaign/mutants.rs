@@ -243,7 +243,7 @@ mod tests {
         let unit_tests = [
             "src/engine/eval/tests/golden.rs",
             "src/engine/eval/tests/setup.rs",
-            "src/core/kv/transaction/leaves.rs",
+            "src/core/kv/transaction/derived/leaves.rs",
         ]
         .map(|path| std::fs::read_to_string(checkout.join(path)).unwrap())
         .concat();

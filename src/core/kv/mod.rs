@@ -133,8 +133,9 @@ pub mod moves;
 pub use access::{authority, last_use, named_token, rotation, token};
 pub use app::{app_config, file, headers, hosts, push, push_history, retired, secrets, web};
 pub use calls::{
-    batch, expiry, idempotency, migration, operation, prefix, read_log, read_set, script_versions,
+    batch, expiry, idempotency, operation, prefix, read_log, read_set, script_versions,
 };
+pub use index::migration;
 pub use transaction::overlay;
 
 #[cfg(any(test, feature = "testing"))]

@@ -17,10 +17,10 @@
 //! | [`diagnostics`] | the cost, the log and the failures of each script, for its author |
 
 mod agenda;
-mod backfill;
 mod context;
 mod diagnostics;
 mod directory;
+mod index;
 mod job_step;
 mod jobs;
 mod maintenance;
@@ -89,10 +89,10 @@ pub fn evaluate(cx: &mut Context<'_>, overlay: Overlay) -> Evaluation {
         }
         BucketRequest::Step(step) => jobs::step(cx, txn, step).map(Ran::Step),
         BucketRequest::BuildIndex(time) => {
-            time.measure(|| backfill::build_index(cx, txn)).map(Ran::Step)
+            time.measure(|| index::build_index(cx, txn)).map(Ran::Step)
         }
         BucketRequest::MigrateKey(call, time) => {
-            time.measure(|| backfill::migrate_key(cx, txn, call)).map(Ran::Step)
+            time.measure(|| index::migrate_key(cx, txn, call)).map(Ran::Step)
         }
         // These build their own commands, so they skip `conclude`.
         BucketRequest::CreateBucket(name, policy) => {

@@ -10,7 +10,7 @@ use kvdb_core::kv::Role::{Backup, Logs, Monitor, Operate};
 
 use super::model::{BYTES, DEFAULT, Endpoint, JSON, LINES, Media, Needs, Runs, TEXT, json};
 use crate::handlers::moves::with_identity;
-use crate::handlers::{backup, bucket_list, cluster, health, index, usage};
+use crate::handlers::{backup, bucket_list, cluster, health, root, usage};
 use crate::request::names::Others;
 
 const STATUS: &[Media] = &[json::<api::Status>("Status")];
@@ -50,7 +50,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         others: Others::Ignored,
         returns: &[TEXT],
         metric: "bucket",
-        handler: |server, head, _| ready(Ok(index::index(server, head))).boxed(),
+        handler: |server, head, _| ready(Ok(root::root(server, head))).boxed(),
         ..DEFAULT
     },
     Endpoint {
@@ -59,7 +59,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         path: paths::CONSOLE,
         returns: &[TEXT],
         metric: "console",
-        handler: |server, head, _| ready(Ok(index::console(server, head))).boxed(),
+        handler: |server, head, _| ready(Ok(root::console(server, head))).boxed(),
         ..DEFAULT
     },
     Endpoint {

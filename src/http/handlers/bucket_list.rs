@@ -7,7 +7,7 @@ use kvdb_core::encoding;
 use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::jobs::Scheduler;
 use kvdb_core::kv::limits::LIST_LIMIT_DEFAULT;
-use kvdb_core::kv::transaction::queue_counts;
+use kvdb_core::kv::transaction::derived::queue_counts;
 use kvdb_core::kv::{BucketId, DIRECTORY, Table, View, keyspace, store};
 
 use crate::request::head::RequestHead;

@@ -6,7 +6,7 @@ use axum::response::Response;
 use http::{HeaderValue, StatusCode};
 use kvdb_core::api::{DataState, Health, WarningKind};
 use kvdb_core::kv::store;
-use kvdb_core::kv::transaction::queue_counts;
+use kvdb_core::kv::transaction::derived::queue_counts;
 use kvdb_node::node::HEALTH_KINDS;
 use kvdb_replica::metrics::{self, FollowerFigures, NodeFigures};
 

@@ -79,7 +79,7 @@ use bucket_queues::BucketQueues;
 pub use disk_reads::DiskReads;
 use kvdb_core::clock::ClockAndRandom;
 use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::transaction::leaves::Leaves;
+use kvdb_core::kv::transaction::derived::leaves::Leaves;
 use kvdb_core::kv::{BucketId, IdempotencyKey, ScriptName};
 use kvdb_engine::eval::{self, Agenda, Gate, Request};
 use kvdb_engine::eval::{Allowed, BucketRequest, CallResult, Stats, StepResult};

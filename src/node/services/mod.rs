@@ -1,8 +1,8 @@
 //! The features that run beside the calls of a [`Group`]. Each owns its state, and the group knows none of them.
 
-mod backfill;
 mod backup;
 mod cache;
+mod index;
 mod jobs;
 mod live;
 mod moves;
@@ -56,7 +56,7 @@ impl Services {
     /// Starts their tasks. Call it once peers can reach this node.
     pub fn start_tasks(&self, group: &Group) {
         let backfill = group.runner(group.clone());
-        backfill.spawn(Task::Backfill, RunOn::Leader, |group, ()| backfill::run(group).boxed());
+        backfill.spawn(Task::Backfill, RunOn::Leader, |group, ()| index::run(group).boxed());
         if self.jobs.runs_jobs() {
             let jobs = group.runner(Arc::clone(&self.jobs));
             jobs.spawn(Task::Jobs, RunOn::Leader, |jobs, ()| jobs.schedule_jobs().boxed());

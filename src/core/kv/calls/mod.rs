@@ -3,7 +3,6 @@
 pub mod batch;
 pub mod expiry;
 pub mod idempotency;
-pub mod migration;
 pub mod operation;
 pub mod prefix;
 pub mod read_log;

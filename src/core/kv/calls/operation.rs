@@ -7,7 +7,6 @@
 use bytes::Bytes;
 
 use super::batch::{self, BatchOperation};
-use super::migration;
 use super::prefix::DeletePrefix;
 use super::script_versions;
 use crate::error::{Error, Result};
@@ -20,7 +19,7 @@ use crate::kv::app;
 use crate::kv::app::push::Push;
 use crate::kv::app::push_history;
 use crate::kv::app::secrets::{self, SecretName};
-use crate::kv::index;
+use crate::kv::index::{self, migration};
 use crate::kv::jobs;
 use crate::kv::name::{Key, ScriptName};
 use crate::kv::number::Number;

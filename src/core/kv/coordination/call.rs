@@ -13,7 +13,7 @@ use crate::error::{Error, LeaseConflict, Result};
 use crate::kv::answer::Answer;
 use crate::kv::name::Key;
 use crate::kv::permission::{Grant, Permission};
-pub use crate::kv::transaction::queue_counts::QUEUE;
+pub use crate::kv::transaction::derived::queue_counts::QUEUE;
 use crate::kv::transaction::{Lifetime, Transaction};
 
 /// Separates the name of a lock from the tokens in its keys.

@@ -13,7 +13,7 @@ use crate::kv::keyspace::prefix_end;
 use crate::kv::permission::Grant;
 use crate::kv::permission::Permission::{Enumerate, Read};
 use crate::kv::record::Record;
-use crate::kv::transaction::queue_counts::QueueCounts;
+use crate::kv::transaction::derived::queue_counts::QueueCounts;
 use crate::kv::transaction::{ListRange, Transaction};
 
 /// The bytes that one page of names may scan. Each key counts as [`KEY_COST`] more, which limits their number.

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use super::call::{QUEUE, foreign_key, set_json, to_json};
 use crate::error::Result;
 use crate::kv::name::Key;
-use crate::kv::transaction::queue_counts::{DIGITS, leading_number};
+use crate::kv::transaction::derived::queue_counts::{DIGITS, leading_number};
 use crate::kv::transaction::{Lifetime, ListRange, Transaction};
 use crate::version;
 

@@ -11,7 +11,7 @@ use crate::kv::name::Key;
 use crate::kv::permission::Grant;
 use crate::kv::permission::Permission::{Delete, Enumerate, Read, Write};
 use crate::kv::record::Record;
-use crate::kv::transaction::queue_counts::{DIGITS, leading_number};
+use crate::kv::transaction::derived::queue_counts::{DIGITS, leading_number};
 use crate::kv::transaction::{Lifetime, ListRange, Transaction};
 use crate::mutant::{self, Mutant};
 

@@ -25,6 +25,7 @@ mod survey;
 mod tree;
 
 mod maintain;
+pub mod migration;
 mod transaction_rows;
 
 mod scan;

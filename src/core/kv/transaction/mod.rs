@@ -13,15 +13,12 @@
 //! writes nothing. Otherwise another reader could see the row again.
 
 mod ceiling;
-pub mod coordinated;
 pub(super) mod decode_cache;
-mod entries;
+pub mod derived;
 mod keys;
-pub mod leaves;
 pub(super) mod merge;
 pub mod overlay;
 mod proposed_rows;
-pub mod queue_counts;
 mod setup;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -29,7 +26,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use self::coordinated::Coordinated;
+use self::derived::coordinated::Coordinated;
+use self::derived::queue_counts;
 use self::keys::Trace;
 pub use self::keys::{Lifetime, ListRange};
 use self::merge::{Merge, RowBounds};

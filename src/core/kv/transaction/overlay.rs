@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use super::leaves::Leaves;
+use super::derived::leaves::Leaves;
 use super::proposed_rows::ProposedRows;
 use super::setup::Setup;
 use crate::kv::command::Write;

@@ -6,7 +6,7 @@ use kvdb_core::kv::coordination::Action::{self, *};
 use kvdb_core::kv::coordination::call::{LOCK, QUEUE};
 use kvdb_core::kv::coordination::lock::{Turn, turn};
 use kvdb_core::kv::coordination::{Argument, Call, inspect, jobs};
-use kvdb_core::kv::transaction::queue_counts::dead_letters;
+use kvdb_core::kv::transaction::derived::queue_counts::dead_letters;
 use kvdb_core::kv::{Condition, Grant, ListRange, Table};
 use serde_json::{Value, json};
 

@@ -10,8 +10,8 @@ use super::*;
 const FUNCTIONS: &[(&str, &str)] = &[
     ("functions/encoding.rs", "kvdb.uuid()"),
     ("functions/tokens.rs", "kvdb.access_token({permissions = {'read'}})"),
-    ("functions/app/jobs.rs", "kvdb.schedule('job')"),
-    ("functions/app/jobs.rs", "kvdb.send('p', {})"),
+    ("functions/jobs/mod.rs", "kvdb.schedule('job')"),
+    ("functions/jobs/mod.rs", "kvdb.send('p', {})"),
     ("functions/app/password.rs", "kvdb.password.hash('p')"),
     ("functions/app/password.rs", MARKER),
     ("functions/coordination.rs", "queue.push('q', '')"),
@@ -42,7 +42,7 @@ fn the_list_has_every_function_that_draws_a_random_value() {
         found.extend(draws.iter().flat_map(|draw| text.matches(draw)).map(|_| file.to_owned()));
     }
     // `kvdb.schedule` and `kvdb.send` share one draw.
-    found.push("functions/app/jobs.rs".to_owned());
+    found.push("functions/jobs/mod.rs".to_owned());
     // So do the IDs and the receipts of work queues.
     found.extend(["functions/coordination.rs"; 2].map(str::to_owned));
     let mut listed: Vec<_> = FUNCTIONS.iter().map(|(file, _)| *file).collect();

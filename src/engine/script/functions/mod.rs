@@ -17,6 +17,8 @@ mod continuation;
 mod coordination;
 mod encoding;
 mod headers;
+mod index;
+mod jobs;
 mod json;
 mod json_encoder;
 mod json_origins;
@@ -26,6 +28,7 @@ mod key_parts;
 mod keys;
 mod library;
 mod list;
+mod live;
 mod log;
 mod numbers;
 mod packing;
@@ -73,6 +76,9 @@ pub(super) fn kvdb(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     json.set_readonly(true);
     key_parts::register(lua, host, &kvdb, &info_mt)?;
     app::register(lua, host, &kvdb, &array_mt)?;
+    kvdb.raw_set("live", function(lua, host, live::live)?)?;
+    index::register(lua, host, &kvdb, &array_mt)?;
+    jobs::register(lua, host, &kvdb, &array_mt)?;
 
     let req_mt = request::metatable(lua, host, &json, headers_mt.clone())?;
     let var_mt = request::vars_metatable(lua, host)?;
@@ -126,7 +132,7 @@ fn field(
             request::push_request(host, stack, session, [req_mt, headers_mt])
         }),
         (b"job", _, Some(job)) => {
-            let context = app::jobs::context(host, lua, array_mt, job)?;
+            let context = jobs::context(host, lua, array_mt, job)?;
             keep(0, &|stack| stack.push_reference(&context))
         }
         _ => return just(Value::Nil),

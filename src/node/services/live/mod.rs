@@ -13,11 +13,11 @@
 //! - A stream holds at most one response that its client has not begun to receive.
 
 mod audience;
+mod coordination;
 mod costs;
 mod query;
 mod stream;
 mod update;
-mod waiter;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -35,12 +35,12 @@ use tokio::sync::watch;
 
 use crate::group::{Group, Next, STATE_AGE_MAX};
 pub use audience::Ending;
+pub use coordination::{Awaited, Waiter};
 use costs::{Budget, Costs};
 use query::Query;
 pub use stream::LiveStream;
 use update::Unsent;
 pub use update::{Encoding, Update};
-pub use waiter::{Awaited, Waiter};
 
 /// Returns true while a request would still lead to the same call. Its reads join the read set.
 pub type RouteCheck = Arc<dyn Fn(&mut Transaction) -> Result<bool> + Send + Sync>;
@@ -105,7 +105,7 @@ pub struct LiveQueries {
     /// Locked while one of the bucket's queries runs. The lock is fair, so they take turns.
     budgets: PerBucket<tokio::sync::Mutex<Budget>>,
     /// The lines in which [`Waiter`]s take turns, by name.
-    lines: PerBucket<waiter::Line, (BucketId, String)>,
+    lines: PerBucket<coordination::Line, (BucketId, String)>,
     unsent: Unsent,
     costs: Costs,
     /// Notifies the queries, again and again, while the state is too old.

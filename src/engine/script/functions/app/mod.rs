@@ -1,14 +1,8 @@
-//! The functions for applications: routes, logins, indexes, jobs and outbound requests.
+//! The functions for applications: routes, forms, logins and signatures.
 
 pub(super) mod cookies;
-mod fetch;
 mod form;
-mod index;
-pub(super) mod jobs;
-mod live;
-mod outbound;
 mod password;
-mod presign;
 mod serve;
 mod signatures;
 
@@ -27,15 +21,8 @@ pub(super) fn register(
     array_mt: &Table,
 ) -> mlua::Result<()> {
     serve::register(lua, host, kvdb, array_mt)?;
-    kvdb.raw_set("live", function(lua, host, live::live)?)?;
     kvdb.raw_set("cookie", function(lua, host, cookies::set)?)?;
     password::register(lua, host, kvdb)?;
-    index::register(lua, host, kvdb, array_mt)?;
-    jobs::register(lua, host, kvdb, array_mt)?;
-    let mark = array_mt.clone();
-    let fetch = function(lua, host, move |host, lua, args| fetch::fetch(host, lua, &mark, args))?;
-    kvdb.raw_set("fetch", fetch)?;
-    kvdb.raw_set("presign", function(lua, host, presign::presign)?)?;
     signatures::register(lua, host, kvdb, array_mt)?;
     form::register(lua, host, kvdb, array_mt)
 }

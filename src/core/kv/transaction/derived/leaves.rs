@@ -100,7 +100,12 @@ impl Known {
 
 impl Leaves {
     /// Applies the writes of the command `id`, which follows `prev`.
-    pub(super) fn advance(&self, prev: CommandId, id: CommandId, writes: &[Write]) {
+    pub(in crate::kv::transaction) fn advance(
+        &self,
+        prev: CommandId,
+        id: CommandId,
+        writes: &[Write],
+    ) {
         let known = &mut *self.0.lock();
         if known.head != prev || known.bytes > BYTES_MAX {
             return known.reset(id);
@@ -110,12 +115,12 @@ impl Leaves {
         entries.for_each(|write| known.write(&write.row.name, write.value.is_some()));
     }
 
-    pub(super) fn clear(&self) {
+    pub(in crate::kv::transaction) fn clear(&self) {
         self.0.lock().reset(CommandId::default());
     }
 
     /// Passes the entries of a range that is not empty, as of `head`, to `read`. `scan` reads them from a name up to `end`.
-    pub(super) fn read<T>(
+    pub(in crate::kv::transaction) fn read<T>(
         &self,
         head: CommandId,
         (start, end): (&[u8], &[u8]),

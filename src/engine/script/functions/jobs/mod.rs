@@ -2,13 +2,17 @@
 //!
 //! They raise their errors: an ignored one would commit an order without its payment.
 
+mod fetch;
+mod outbound;
+mod presign;
+
 use std::rc::Rc;
 
 use kvdb_core::kv::Permission;
 use kvdb_core::kv::jobs::{self, Cancelled, JobId, JobSpec, Json};
 use mlua::{Lua, Table, Value};
 
-use super::outbound::{self, text, whole};
+use self::outbound::{text, whole};
 use crate::script::arguments::{Options, wrong_type};
 use crate::script::functions::json;
 use crate::script::host::Host;
@@ -37,6 +41,10 @@ pub(super) fn register(
     kvdb: &Table,
     array_mt: &Table,
 ) -> mlua::Result<()> {
+    let mark = array_mt.clone();
+    let fetch = function(lua, host, move |host, lua, args| fetch::fetch(host, lua, &mark, args))?;
+    kvdb.raw_set("fetch", fetch)?;
+    kvdb.raw_set("presign", function(lua, host, presign::presign)?)?;
     let mark = array_mt.clone();
     let schedule = move |host: &Host, lua: &Lua, args| {
         Call { host, lua, array_mt: &mark, function: "schedule" }.schedule(args)

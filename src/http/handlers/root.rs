@@ -9,7 +9,7 @@ use crate::request::head::RequestHead;
 use crate::response::text;
 use crate::server::state::ServerState;
 
-pub(crate) fn index(server: &ServerState, head: &RequestHead) -> Response {
+pub(crate) fn root(server: &ServerState, head: &RequestHead) -> Response {
     let (url, version, openapi) =
         (base_url(server, head), env!("CARGO_PKG_VERSION"), paths::OPENAPI);
     let admin = if server.create_buckets == CreateBuckets::Admin { " -u ADMIN_KEY:" } else { "" };

@@ -23,7 +23,12 @@ pub struct Coordinated {
 
 impl Coordinated {
     /// Notes that the call changes a key that it has written. Exempt growth that it undoes must not pay for other writes.
-    pub(super) fn note_rewrite(&mut self, key: &[u8], old: &Bytes, new: Option<&Bytes>) {
+    pub(in crate::kv::transaction) fn note_rewrite(
+        &mut self,
+        key: &[u8],
+        old: &Bytes,
+        new: Option<&Bytes>,
+    ) {
         if !["@queue:", "@lock:"]
             .iter()
             .any(|part| memchr::memmem::find(key, part.as_bytes()).is_some())

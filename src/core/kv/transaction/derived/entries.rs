@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::Transaction;
-use super::merge::RowBounds;
 use crate::error::Result;
 use crate::kv::keyspace::Table;
+use crate::kv::transaction::Transaction;
+use crate::kv::transaction::merge::RowBounds;
 
 impl Transaction {
     /// Counts the entries from the start of a leaf up to a name.

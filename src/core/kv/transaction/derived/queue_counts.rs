@@ -14,13 +14,13 @@ use bytes::Bytes;
 use memchr::memmem;
 use serde::{Deserialize, Serialize};
 
-use super::Transaction;
 use crate::error::Result;
 use crate::kv::id::BucketId;
 use crate::kv::keyspace::{Row, Table, prefix_end};
 use crate::kv::name::Key;
 use crate::kv::record::Record;
 use crate::kv::store::{self, View};
+use crate::kv::transaction::Transaction;
 use crate::mutant::{self, Mutant};
 use crate::{encoding, version};
 
@@ -80,11 +80,11 @@ fn parse(key: &[u8]) -> Option<(&[u8], Counted<'_>)> {
     Some((queue, job.or_else(|| rest.strip_prefix(b"dead:").map(Counted::Dead))?))
 }
 
-pub(super) fn is_counted(key: &[u8]) -> bool {
+pub(in crate::kv::transaction) fn is_counted(key: &[u8]) -> bool {
     parse(key).is_some()
 }
 
-pub(super) fn is_count(row: &Row) -> bool {
+pub(in crate::kv::transaction) fn is_count(row: &Row) -> bool {
     row.table == Table::Index && row.name.starts_with(&[0; 4])
 }
 
@@ -108,7 +108,11 @@ pub fn dead_letters(view: &dyn View, bucket: BucketId) -> Result<u64> {
 
 impl Transaction {
     /// Counts a key that has just been created with this row, or deleted.
-    pub(super) fn count_queue_key(&mut self, key: &[u8], new: Option<&Bytes>) -> Result<()> {
+    pub(in crate::kv::transaction) fn count_queue_key(
+        &mut self,
+        key: &[u8],
+        new: Option<&Bytes>,
+    ) -> Result<()> {
         let Some((queue, counted)) = parse(key) else { return Ok(()) };
         if let Counted::State = counted {
             return new.map_or(Ok(()), |state| self.recount_lease(queue, state));
