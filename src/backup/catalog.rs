@@ -17,13 +17,13 @@ const READ_AHEAD: usize = 16;
 
 /// A base or range that cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Damage {
+pub struct Corruption {
     pub name: String,
     /// The problem.
     pub why: String,
 }
 
-impl Display for Damage {
+impl Display for Corruption {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}: {}", self.name, self.why)
     }
@@ -32,7 +32,7 @@ impl Display for Damage {
 /// A failed read. Only damage says anything about the backup.
 #[derive(Debug)]
 pub(super) enum ReadError {
-    Damaged(Damage),
+    Damaged(Corruption),
     Other(Error),
 }
 
@@ -44,14 +44,14 @@ impl From<Error> for ReadError {
     }
 }
 
-pub(super) fn damaged(name: &str, why: impl Display) -> ReadError {
-    ReadError::Damaged(Damage { name: name.to_owned(), why: why.to_string() })
+pub(super) fn corrupt(name: &str, why: impl Display) -> ReadError {
+    ReadError::Damaged(Corruption { name: name.to_owned(), why: why.to_string() })
 }
 
 /// Attributes corruption to a base or range.
 pub(super) fn blame(name: &str, error: Error) -> ReadError {
     match error {
-        Error::Corrupt { detail, .. } => damaged(name, detail),
+        Error::Corrupt { detail, .. } => corrupt(name, detail),
         error => error.into(),
     }
 }
@@ -115,7 +115,7 @@ impl Base {
             .eq(range.first..=range.end.index)
         {
             true => Ok(entries),
-            false => Err(damaged(&range.name, "its entries do not match its name")),
+            false => Err(corrupt(&range.name, "its entries do not match its name")),
         }
     }
 
@@ -136,7 +136,7 @@ impl Base {
                 .before
                 .is_some_and(|before| (before.term, before.index) == (at.term, at.index));
             if !follows || (tip != at.tip && tip != 0 && at.tip != 0) {
-                return Err(damaged(
+                return Err(corrupt(
                     &range.name,
                     "it belongs to another history: two copies of the cluster wrote to this store",
                 ));

@@ -36,7 +36,7 @@ impl<'b> Cut<'b> {
     }
 
     /// Returns true if the moment may have more than all until the last entry that was found.
-    pub(super) fn asks_for_more(&self, reached: Moment) -> bool {
+    pub(super) fn wants_more(&self, reached: Moment) -> bool {
         match &self.sought {
             Some(sought) => !sought.is_reached(),
             None => self.until == Until::End || self.until.is_after(reached),

@@ -41,7 +41,7 @@ mod until;
 mod verify;
 mod writer;
 
-pub use catalog::{Base, Damage, Range};
+pub use catalog::{Base, Corruption, Range};
 pub use encryption::Keys;
 pub use export::{Digest, EXPORT_FORMAT, End, Line, PolicyLine, default_rules, export};
 pub use parts::{Entries, FORMAT, Manifest, Origin, ROWS_BYTES, Rows, pack};

@@ -77,7 +77,7 @@ pub enum Origin {
     /// The node has purged the next entries.
     Gap,
     /// It has no usable base.
-    Damage,
+    Corruption,
     /// It has another key, or none.
     NewKey,
 }
@@ -88,7 +88,7 @@ impl fmt::Display for Origin {
             Origin::Fork => "the cluster's log differs from the backup's, as after a rollback to old data directories",
             Origin::Gap => "the node had purged the log since the previous backup, so that period cannot be restored: back up more \
                  often, or raise --keep-entries. With --backup-to, check the free space on the nodes' disks",
-            Origin::Damage => "the previous one has no usable base",
+            Origin::Corruption => "the previous one has no usable base",
             Origin::NewKey => "the encryption key has changed",
         })
     }

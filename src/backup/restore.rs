@@ -18,7 +18,7 @@ use kvdb_replica::raft::wire::Body;
 use kvdb_replica::raft::{Replay, applied_index};
 use kvdb_replica::storage::{DataDir, Pace, PacedView, State, Tuning};
 
-use super::catalog::{ADD_FIRST, Base, Damage, Range, Read, ReadError, blame};
+use super::catalog::{ADD_FIRST, Base, Corruption, Range, Read, ReadError, blame};
 use super::cut::Cut;
 use super::export::export;
 use super::parts::{AHEAD_MS, Entries, ROWS_BYTES};
@@ -60,7 +60,7 @@ pub fn restore<'r>(
     timelines: &'r [Timeline],
     until: Until<'r>,
     data: &'r Path,
-    found: &'r mut Vec<Damage>,
+    found: &'r mut Vec<Corruption>,
     progress: &'r dyn Fn(&Progress),
 ) -> LocalBoxFuture<'r, Result<Restored>> {
     Box::pin(async move {
@@ -202,7 +202,7 @@ fn check_reach(
 ) -> Result<()> {
     let end = timeline.reach(base);
     let is_past_end = until.is_after(end) && !mutant::is(Mutant::RestorePastEnd);
-    let within = timeline.gap_after(base).filter(|_| cut.asks_for_more(end));
+    let within = timeline.gap_after(base).filter(|_| cut.wants_more(end));
     let between = || next.filter(|_| is_past_end).map(|next| describe_gap(end, &next.to_string()));
     if let Some(gap) = within.or_else(between) {
         return Err(Error::Conflict(format!(

@@ -8,7 +8,7 @@ use kvdb_core::error::Result;
 use kvdb_core::mutant::{self, Mutant};
 use serde::{Deserialize, Serialize};
 
-use super::catalog::{Base, Damage, Range, Read, ReadError, blame, damaged};
+use super::catalog::{Base, Corruption, Range, Read, ReadError, blame, corrupt};
 use super::parts::{Manifest, Origin, Position, is_sealed, seal};
 use super::store::Store;
 use super::until::Moment;
@@ -36,7 +36,7 @@ pub struct Timeline {
     /// Usable bases, oldest first.
     pub bases: Vec<Base>,
     /// Bases and ranges that are left out.
-    pub damaged: Vec<Damage>,
+    pub damaged: Vec<Corruption>,
     /// Usable ranges, in the order of their first entries.
     pub(super) ranges: Vec<Range>,
     pub(super) checked: Option<Checked>,
@@ -153,7 +153,7 @@ impl Timeline {
     pub(super) async fn read_base(&mut self, store: &Store, name: String) -> Read<Option<Base>> {
         let Some(text) = store.read(&Base::manifest_name(&name)).await? else { return Ok(None) };
         if self.number > 0 && !is_sealed(&text) {
-            return Err(damaged(&name, "checksum mismatch in the manifest"));
+            return Err(corrupt(&name, "checksum mismatch in the manifest"));
         }
         let manifest = Manifest::parse(&text).map_err(|error| blame(&name, error))?;
         self.last = self.last.max(manifest.position());
@@ -164,7 +164,7 @@ impl Timeline {
         let sizes: BTreeMap<_, _> = parts.into_iter().map(|part| (part.name, part.bytes)).collect();
         for (number, part) in (1..).zip(&manifest.parts) {
             if sizes.get(&Base::part_name(&name, number)) != Some(&part.bytes) {
-                return Err(damaged(&name, format!("part {number} is missing or truncated")));
+                return Err(corrupt(&name, format!("part {number} is missing or truncated")));
             }
         }
         Ok(Some(Base { name, manifest, written_at }))
@@ -236,11 +236,11 @@ impl Timeline {
     }
 
     fn note_marked(&mut self, name: String) {
-        self.damaged.push(Damage { name, why: "a verification found it corrupt".to_owned() });
+        self.damaged.push(Corruption { name, why: "a verification found it corrupt".to_owned() });
     }
 
     /// Leaves a base or range out from now on.
-    pub(super) fn exclude(&mut self, damage: Damage) {
+    pub(super) fn exclude(&mut self, damage: Corruption) {
         self.bases.retain(|base| base.name != damage.name);
         self.ranges.retain(|range| range.name != damage.name);
         self.damaged.push(damage);

@@ -8,7 +8,7 @@ use kvdb_core::kv::keyspace::{APPLIED, is_meta, meta_bucket};
 use kvdb_core::kv::{BucketId, BucketMeta, Replaced, Row};
 use kvdb_replica::storage::{Pace, Paced};
 
-use super::catalog::{Base, Damage, Range, Read, ReadError, blame, damaged};
+use super::catalog::{Base, Corruption, Range, Read, ReadError, blame, corrupt};
 use super::parts::{Origin, Rows};
 use super::store::Store;
 use super::timeline::{Timeline, timelines};
@@ -92,7 +92,7 @@ impl<'v> Verifier<'v> {
         for (earlier, timeline) in timelines.iter_mut().enumerate() {
             // A corrupt range matters only if no other replaces it, and then it is a gap.
             let bases = timeline.damaged.iter().filter(|damage| damage.name.contains("/base/"));
-            self.problems.extend(bases.map(Damage::to_string));
+            self.problems.extend(bases.map(Corruption::to_string));
             let (number, first) =
                 (timeline.number, timeline.bases.first().map(|base| &base.manifest));
             self.problems.extend(missing_first_base(timeline));
@@ -183,7 +183,7 @@ impl<'v> Verifier<'v> {
     }
 
     /// Notes damage, and marks it in the store.
-    pub async fn report(&mut self, damage: &Damage) {
+    pub async fn report(&mut self, damage: &Corruption) {
         self.problems.push(match Timeline::mark(self.store, &damage.name, true).await {
             Ok(()) => damage.to_string(),
             Err(error) => format!("{damage} (it could not be marked: {error})"),
@@ -227,7 +227,7 @@ pub(super) struct Totals(BTreeMap<BucketId, (Replaced, Replaced)>);
 impl Totals {
     pub(super) fn check(&self, base: &Base) -> Read<()> {
         match self.0.iter().find(|(_, (expected, found))| expected != found) {
-            Some((id, _)) => Err(damaged(
+            Some((id, _)) => Err(corrupt(
                 &base.name,
                 format!("the rows of bucket {} do not match their digest", id.0),
             )),

@@ -157,7 +157,7 @@ impl<S: Source> Round<'_, S> {
         let keys = &self.writer.store.keys;
         // A forgotten key must not turn encryption off.
         keys.find(timeline.recipient.as_deref())?;
-        let Some(base) = timeline.bases.last() else { return Ok(Err(Origin::Damage)) };
+        let Some(base) = timeline.bases.last() else { return Ok(Err(Origin::Corruption)) };
         if timeline.recipient != keys.recipient() {
             return Ok(Err(Origin::NewKey));
         }

@@ -163,7 +163,7 @@ async fn keep_window(
         if begun.is_empty() {
             return;
         }
-        let answered = tokio::time::timeout(CALL_MAX, client.answers(&mut outcomes)).await;
+        let answered = tokio::time::timeout(CALL_MAX, client.responses(&mut outcomes)).await;
         let answered = answered.unwrap_or_else(|_| Err(format!("no response in {CALL_MAX:?}")));
         run.count(&mut begun, &mut outcomes, answered.as_ref().err());
         if answered.is_err() {

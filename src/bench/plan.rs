@@ -30,7 +30,7 @@ pub trait StreamClient {
     ///
     /// # Errors
     /// The reason why no call that has begun will be answered. The client is used again after that.
-    fn answers(
+    fn responses(
         &mut self,
         outcomes: &mut Vec<Result<(), String>>,
     ) -> impl Future<Output = Result<(), String>>;

@@ -95,13 +95,13 @@ fn run(cli: Cli) -> Result<ExitCode, CliError> {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             let runtime =
                 runtime.map_err(|error| CliError::Other(format!("the runtime: {error}")))?;
-            runtime.block_on(ask(&client, command))
+            runtime.block_on(run_client(&client, command))
         }
     }
 }
 
 /// Runs a command that sends requests to a node.
-async fn ask(client: &Client, command: ClientCommand) -> Result<ExitCode, CliError> {
+async fn run_client(client: &Client, command: ClientCommand) -> Result<ExitCode, CliError> {
     match command {
         ClientCommand::Status { json } => cluster::print_status(client, json).await?,
         ClientCommand::Top(top) => top.run(client).await?,

@@ -74,16 +74,16 @@ pub fn process_cpu_time() -> Duration {
 }
 
 /// Changes to bytes: for each one the place, a byte, and the kind of change.
-pub type Damage = Vec<(Index, u8, u8)>;
+pub type Corruption = Vec<(Index, u8, u8)>;
 
 /// Generates up to `most` changes.
-pub fn damage(most: usize) -> impl Strategy<Value = Damage> {
+pub fn corruption(most: usize) -> impl Strategy<Value = Corruption> {
     vec((any::<Index>(), any::<u8>(), 0..4u8), 0..=most)
 }
 
 /// Applies changes to bytes: flips bits, inserts a byte, removes one, or cuts off the rest.
-pub fn damaged(mut bytes: Vec<u8>, damage: &Damage) -> Vec<u8> {
-    for (at, byte, how) in damage {
+pub fn corrupted(mut bytes: Vec<u8>, corruption: &Corruption) -> Vec<u8> {
+    for (at, byte, how) in corruption {
         if bytes.is_empty() {
             break;
         }
@@ -107,13 +107,13 @@ pub fn with_checksum(body: &[u8]) -> Vec<u8> {
 }
 
 /// Encodes a value, damages it, and puts a correct checksum around it.
-pub fn encode_damaged<T: Serialize>(value: &T, damage: &Damage) -> Vec<u8> {
+pub fn encode_corrupted<T: Serialize>(value: &T, corruption: &Corruption) -> Vec<u8> {
     let bytes = encoding::encode(value).unwrap();
-    with_checksum(&damaged(bytes[1..bytes.len() - 4].to_vec(), damage))
+    with_checksum(&corrupted(bytes[1..bytes.len() - 4].to_vec(), corruption))
 }
 
 /// Fails unless the decoder refuses the bytes or returns a value that survives another round trip.
-pub fn decode_or_refuse<T>(bytes: &[u8]) -> Result<Option<T>, TestCaseError>
+pub fn decode_or_reject<T>(bytes: &[u8]) -> Result<Option<T>, TestCaseError>
 where
     T: Serialize + DeserializeOwned + PartialEq + Debug,
 {

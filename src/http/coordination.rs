@@ -151,13 +151,13 @@ impl Waiting<'_> {
         let place =
             is_private.then(|| (Arc::clone(self.server), self.head.clone(), placed.place.token));
         let mut abandoned = Abandoned(place);
-        let outcome = self.keep_place(placed).await;
+        let outcome = self.keep_position(placed).await;
         abandoned.0.take_if(|_| outcome.is_ok());
         outcome
     }
 
     /// Renews a place until it holds the lock.
-    async fn keep_place(&self, mut placed: Placed) -> Outcome {
+    async fn keep_position(&self, mut placed: Placed) -> Outcome {
         let ttl = self.head.query.text("ttl").and_then(|text| text.parse().ok());
         let ttl = ttl.unwrap_or(ATTENDED_TTL_MAX).min(ATTENDED_TTL_MAX);
         let (interval, token) =

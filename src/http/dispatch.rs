@@ -32,7 +32,7 @@ pub(super) async fn dispatch(
     endpoint: &Endpoint,
 ) -> Outcome {
     if endpoint.runs.uses_data() && server.node.group().is_removed() {
-        return Err(ask_another(server, "this node was removed from its cluster").into());
+        return Err(try_another_node(server, "this node was removed from its cluster").into());
     }
     let mut ignored = endpoint.check_query(head)?;
     check_head(server, head, endpoint)?;
@@ -53,7 +53,7 @@ pub(super) async fn dispatch(
         && endpoint.selected_by.iter().any(|own| own.name == WATCH.name)
     {
         // This node has just ended its watches. Their clients must not wait here for a leader before they move.
-        return Err(ask_another(
+        return Err(try_another_node(
             server,
             "this node is cut off from the cluster, or its disk is stalled",
         )
@@ -84,7 +84,7 @@ pub(super) async fn dispatch(
             let group = server.node.group();
             let behind = || group.is_behind().then(|| "this node is behind the leader".to_owned());
             if let Some(cause) = group.space_wait().or_else(behind) {
-                return Err(ask_another(server, &cause).into());
+                return Err(try_another_node(server, &cause).into());
             }
         }
         paused?;
@@ -117,7 +117,7 @@ async fn attempt(
     body: &mut RequestBody,
     endpoint: &Endpoint,
 ) -> Outcome {
-    let is_healthy = || server.node.group().damage().is_none();
+    let is_healthy = || server.node.group().corruption().is_none();
     match endpoint.runs {
         Runs::Probe | Runs::Node => return run_here(server, head, body, endpoint).await,
         Runs::Replica => {
@@ -163,7 +163,7 @@ async fn attempt(
             }
             let body = body.read().boxed().await?;
             if server.node.cluster_version() < version::STRICT
-                && buckets::asks_for_strict(endpoint.id, head, &body)
+                && buckets::requests_strict(endpoint.id, head, &body)
             {
                 // An older leader would ignore the field, and report success.
                 server.node.check_leader_version(version::STRICT).boxed().await?;
@@ -193,14 +193,16 @@ async fn run_here(
 
 /// Fails if the data of this node is damaged: an answer would look right and be wrong.
 fn check_data(server: &ServerState) -> Result<()> {
-    match server.node.group().damage() {
-        Some(why) => Err(ask_another(server, &format!("the data of this node is damaged ({why})"))),
+    match server.node.group().corruption() {
+        Some(why) => {
+            Err(try_another_node(server, &format!("the data of this node is damaged ({why})")))
+        }
         None => Ok(()),
     }
 }
 
 /// The error of a node that has nothing to answer with. It names the other members, the leader first.
-fn ask_another(server: &ServerState, why: &str) -> Error {
+fn try_another_node(server: &ServerState, why: &str) -> Error {
     let raft = server.node.group().raft();
     let leader = raft.leadership().borrow().leader;
     let mut others = raft.members();

@@ -54,9 +54,9 @@ use tokio::net::TcpListener;
 
 use self::endpoints::Route;
 use self::endpoints::model::{Endpoint, Runs};
-use self::request::cause;
 use self::request::head::{Origin, RequestHead};
 use self::request::site::Site;
+use self::request::trace_context;
 use self::response::etag;
 use self::response::failure::{error_response, large_head_response};
 use self::response::{APPLIED, ROUTE, preflight, with_applied};
@@ -99,7 +99,7 @@ impl Service {
         shutdown: impl Future<Output = ()>,
     ) {
         let watches_max = self.0.watches_max;
-        let answer = move |request, origin| self.clone().answer(request, origin);
+        let answer = move |request, origin| self.clone().respond(request, origin);
         connections::serve(listener, tls, watches_max, answer, shutdown).await;
     }
 
@@ -122,16 +122,16 @@ impl Service {
             .map_err(|e| Error::invalid(format!("a peer's path: {e}")))?;
         *request.method_mut() = forwarded.method;
         *request.headers_mut() = forwarded.headers;
-        let (parts, body) = self.answer(request, origin).await.into_parts();
+        let (parts, body) = self.respond(request, origin).await.into_parts();
         let body = body.collect().await.map_err(|e| Error::Internal(format!("a body: {e}")))?;
         Ok(http::Response::from_parts(parts, body.to_bytes()))
     }
 
     /// Answers any request.
-    async fn answer(self, request: http::Request<Body>, origin: Origin) -> Response {
+    async fn respond(self, request: http::Request<Body>, origin: Origin) -> Response {
         let (server, (parts, mut body)) = (&self.0, request.into_parts());
         // A follower that sends the request's ID also removes the route from the response.
-        let wants_route = origin.hops > 0 && parts.headers.contains_key(cause::REQUEST_ID);
+        let wants_route = origin.hops > 0 && parts.headers.contains_key(trace_context::REQUEST_ID);
         let mut tally = Tally::begin(
             server,
             RequestHead::new(parts, origin),
@@ -169,7 +169,7 @@ impl Service {
         }
         use_client_address(server, head);
         let response = match target {
-            Target::Api(route) => self.answer_api(head, route, body, began).await,
+            Target::Api(route) => self.serve_api(head, route, body, began).await,
             Target::App(site) => {
                 let mut response = app::serve(server, head, site, body).boxed().await;
                 if wants_route {
@@ -181,7 +181,7 @@ impl Service {
         tally.respond(response)
     }
 
-    async fn answer_api(
+    async fn serve_api(
         &self,
         head: &mut RequestHead,
         route: Result<&'static Route>,
@@ -216,7 +216,7 @@ impl Service {
         let mut response = match outcome {
             Ok(response) => response,
             Err(failure) => {
-                server.node.stop_if_damaged(&failure.error);
+                server.node.stop_if_corrupt(&failure.error);
                 let mut response = error_response(head, &failure);
                 if response.status() == StatusCode::METHOD_NOT_ALLOWED {
                     let is_rejected = endpoint.is_none() || head.method == Method::HEAD;
@@ -310,7 +310,7 @@ fn finish(
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     if head.origin.hops == 0 {
-        cause::set_id(response.headers_mut(), head.cause.request);
+        trace_context::set_id(response.headers_mut(), head.cause.request);
     }
     let (status, took) = (response.status().as_u16(), began.elapsed());
     metrics::observe_request(label, method_label(&head.method), status, took);

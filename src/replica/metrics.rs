@@ -56,12 +56,12 @@ const OLD_COUNTERS: [&str; 8] = [
 static HANDLE: OnceLock<PrometheusHandle> = OnceLock::new();
 
 /// Route, method and status of an answer.
-type AnswerKind = (&'static str, &'static str, u16);
+type ResponseKind = (&'static str, &'static str, u16);
 
 thread_local! {
     /// The metrics of each kind of answer. The recorder could find them by their labels, but would allocate and
     /// hash all labels for each request.
-    static ANSWERS: RefCell<BTreeMap<AnswerKind, (Counter, Histogram)>> = RefCell::default();
+    static ANSWERS: RefCell<BTreeMap<ResponseKind, (Counter, Histogram)>> = RefCell::default();
 }
 
 /// The end of each port's certificate, in seconds since 1970.
@@ -207,7 +207,7 @@ fn with_old_names(mut text: String) -> String {
 }
 
 /// Merges samples into histograms every [`UPKEEP_EVERY`], until the future is dropped.
-pub async fn upkeep() {
+pub async fn maintain() {
     let mut tick = tokio::time::interval(UPKEEP_EVERY);
     loop {
         tick.tick().await;
@@ -224,13 +224,13 @@ pub fn observe_request(route: &'static str, method: &'static str, status: u16, t
     }
     let kind = (route, method, status);
     ANSWERS.with_borrow_mut(|known| {
-        let (count, seconds) = known.entry(kind).or_insert_with(|| answer_metrics(kind));
+        let (count, seconds) = known.entry(kind).or_insert_with(|| response_metrics(kind));
         count.increment(1);
         seconds.record(took.as_secs_f64());
     });
 }
 
-fn answer_metrics((route, method, status): AnswerKind) -> (Counter, Histogram) {
+fn response_metrics((route, method, status): ResponseKind) -> (Counter, Histogram) {
     let class = match status {
         0..400 => "ok",
         400..500 => "refused",
@@ -240,7 +240,7 @@ fn answer_metrics((route, method, status): AnswerKind) -> (Counter, Histogram) {
     (request_counter((route, method, status)), seconds)
 }
 
-fn request_counter((route, method, status): AnswerKind) -> Counter {
+fn request_counter((route, method, status): ResponseKind) -> Counter {
     counter!("kvdb_http_requests", "route" => route, "method" => method, "status" => status.to_string())
 }
 

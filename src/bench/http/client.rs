@@ -1,7 +1,7 @@
 //! A client that makes one request for each call.
 
 use super::connection::Connection;
-use super::message::{Answer, Request};
+use super::message::{Request, Response};
 use crate::bench::plan::Client;
 
 /// Creates the requests of an [`HttpClient`], and checks the answers.
@@ -12,20 +12,20 @@ pub trait RequestGenerator {
     ///
     /// # Errors
     /// A description of what is wrong with the answer.
-    fn check_answer(&mut self, answer: &Answer<'_>) -> Result<(), String>;
+    fn check_response(&mut self, answer: &Response<'_>) -> Result<(), String>;
 }
 
 /// Two closures, for answers that can be checked without the request.
 impl<A, C> RequestGenerator for (A, C)
 where
     A: FnMut(u64, &mut Request),
-    C: FnMut(&Answer<'_>) -> Result<(), String>,
+    C: FnMut(&Response<'_>) -> Result<(), String>,
 {
     fn next_request(&mut self, serial: u64, request: &mut Request) {
         (self.0)(serial, request);
     }
 
-    fn check_answer(&mut self, answer: &Answer<'_>) -> Result<(), String> {
+    fn check_response(&mut self, answer: &Response<'_>) -> Result<(), String> {
         (self.1)(answer)
     }
 }
@@ -50,6 +50,6 @@ impl<R: RequestGenerator> Client for HttpClient<R> {
         self.request.clear();
         self.requests.next_request(serial, &mut self.request);
         let answer = self.connection.call(&self.request).await?;
-        self.requests.check_answer(&answer)
+        self.requests.check_response(&answer)
     }
 }

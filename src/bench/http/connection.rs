@@ -8,7 +8,7 @@ use memchr::memchr;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
-use super::message::{Answer, Head, Request, read_answer};
+use super::message::{Head, Request, Response, read_response};
 
 /// Maximum time to connect.
 const CONNECT_MAX: Duration = Duration::from_secs(3);
@@ -99,7 +99,7 @@ impl Connection {
     ///
     /// # Errors
     /// When the connection fails, or the answer is not valid. The next call connects again.
-    pub async fn call(&mut self, request: &Request) -> Result<Answer<'_>, String> {
+    pub async fn call(&mut self, request: &Request) -> Result<Response<'_>, String> {
         let mut moved: Option<String> = None;
         for _ in 0..=HOPS_MAX {
             let path = moved.as_deref().unwrap_or(&request.path);
@@ -112,9 +112,9 @@ impl Connection {
                 }
             };
             if head.status != 307 {
-                return Ok(self.answer(head));
+                return Ok(self.response(head));
             }
-            let location = self.answer(head).header("location").unwrap_or_default();
+            let location = self.response(head).header("location").unwrap_or_default();
             let (leader, path) = split_location(location)?;
             (self.leader, moved) = (Some(leader), Some(path.to_owned()));
             self.stream = None;
@@ -123,8 +123,8 @@ impl Connection {
         Err(format!("redirected {HOPS_MAX} times and more"))
     }
 
-    fn answer(&self, head: Head) -> Answer<'_> {
-        Answer {
+    fn response(&self, head: Head) -> Response<'_> {
+        Response {
             status: head.status,
             head: self.input.get(..head.body).unwrap_or_default(),
             body: self.input.get(head.body..head.end).unwrap_or_default(),
@@ -156,7 +156,7 @@ impl Connection {
         stream.write_all(&self.output).await.map_err(broken)?;
         // TLS may keep the end of it.
         stream.flush().await.map_err(broken)?;
-        let head = read_answer(&mut stream, &mut self.input).await?;
+        let head = read_response(&mut stream, &mut self.input).await?;
         if !head.close {
             self.stream = Some(stream);
         }

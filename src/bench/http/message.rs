@@ -34,13 +34,13 @@ impl Request {
 
 /// An answer, within the buffer that it was read into.
 #[derive(Clone, Copy, Debug)]
-pub struct Answer<'a> {
+pub struct Response<'a> {
     pub status: u16,
     pub body: &'a [u8],
     pub(super) head: &'a [u8],
 }
 
-impl<'a> Answer<'a> {
+impl<'a> Response<'a> {
     /// Returns the value of a header; `name` is in small letters.
     pub fn header(&self, name: &str) -> Option<&'a str> {
         self.head.split(|byte| *byte == b'\n').find_map(|line| header_value(line, name.as_bytes()))
@@ -79,7 +79,10 @@ pub(super) struct Head {
 }
 
 /// Reads one answer. Bytes after its end are an error, since the next request is not sent yet.
-pub(super) async fn read_answer(stream: &mut Stream, input: &mut Vec<u8>) -> Result<Head, String> {
+pub(super) async fn read_response(
+    stream: &mut Stream,
+    input: &mut Vec<u8>,
+) -> Result<Head, String> {
     input.clear();
     let head = loop {
         read_some(stream, input).await?;

@@ -17,5 +17,5 @@ mod tests;
 
 pub use client::{HttpClient, RequestGenerator};
 pub use connection::Connection;
-pub use message::{Answer, Request};
+pub use message::{Request, Response};
 pub use stream::{LineClient, LineGenerator};

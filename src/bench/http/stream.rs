@@ -120,7 +120,7 @@ impl<L: LineGenerator> StreamClient for LineClient<L> {
         self.begun.push('\n');
     }
 
-    async fn answers(&mut self, outcomes: &mut Vec<Result<(), String>>) -> Result<(), String> {
+    async fn responses(&mut self, outcomes: &mut Vec<Result<(), String>>) -> Result<(), String> {
         if let Err(why) = self.exchange().await {
             self.stream = None;
             self.connection.try_next_node();

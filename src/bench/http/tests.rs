@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::connection::HOPS_MAX;
-use super::{Answer, Connection, HttpClient, Request};
+use super::{Connection, HttpClient, Request, Response};
 use crate::bench::Client;
 
 /// A server that sends these answers in turn and records the requests. It closes the connection after an
@@ -68,7 +68,7 @@ fn redirect(url: &str, path: &str) -> String {
     format!("HTTP/1.1 307 Moved\r\nlocation: {url}{path}\r\ncontent-length: 2\r\n\r\nno")
 }
 
-type Puts = (fn(u64, &mut Request), fn(&Answer<'_>) -> Result<(), String>);
+type Puts = (fn(u64, &mut Request), fn(&Response<'_>) -> Result<(), String>);
 
 async fn client(servers: &[&Server]) -> HttpClient<Puts> {
     fn next_request(serial: u64, request: &mut Request) {

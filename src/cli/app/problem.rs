@@ -14,13 +14,13 @@ use super::folder::{Local, shown};
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Problem {
     pub(super) message: String,
-    place: Option<Place>,
+    place: Option<Excerpt>,
     /// Lines below the excerpt.
     notes: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-struct Place {
+struct Excerpt {
     path: String,
     source: String,
     span: Range<usize>,
@@ -42,7 +42,7 @@ impl Problem {
     pub(super) fn at(self, path: &Path, source: &str, span: Range<usize>) -> Self {
         // The renderer replaces only the ASCII controls. The replacement has as many bytes as the others.
         let source = source.replace(|c| ('\u{80}'..='\u{9f}').contains(&c), "¿");
-        Problem { place: Some(Place { path: shown(path), source, span }), ..self }
+        Problem { place: Some(Excerpt { path: shown(path), source, span }), ..self }
     }
 
     /// Points at a line, counted from 1. An error at the end of a file may name a line beyond it.
@@ -87,7 +87,7 @@ impl Problem {
     }
 
     pub(super) fn render(&self, level: Level<'_>, has_colors: bool) -> String {
-        let snippet = self.place.as_ref().map(|Place { path, source, span }| {
+        let snippet = self.place.as_ref().map(|Excerpt { path, source, span }| {
             Snippet::source(source)
                 .path(path)
                 .annotation(AnnotationKind::Primary.span(span.clone()))

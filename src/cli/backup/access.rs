@@ -4,7 +4,8 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use kvdb_backup::{
-    Damage, Keys, Restored, Store, Timeline, Until, clusters, prefix_warning, restore, timelines,
+    Corruption, Keys, Restored, Store, Timeline, Until, clusters, prefix_warning, restore,
+    timelines,
 };
 use kvdb_core::clock::random_name;
 use kvdb_core::error::Error;
@@ -91,7 +92,7 @@ impl Selection {
 
 pub(super) async fn read_timelines(store: &Store, cluster: &str) -> Result<Vec<Timeline>> {
     let timelines = timelines(store, cluster).await?;
-    timelines.iter().flat_map(|timeline| &timeline.damaged).for_each(note_damage);
+    timelines.iter().flat_map(|timeline| &timeline.damaged).for_each(note_corruption);
     if timelines.iter().any(|timeline| timeline.lacks_encryption(store)) {
         note(
             "warning: a key file is given, but the backup has bases that are not encrypted: check who wrote them",
@@ -100,7 +101,7 @@ pub(super) async fn read_timelines(store: &Store, cluster: &str) -> Result<Vec<T
     Ok(timelines)
 }
 
-pub(super) fn note_damage(damage: &Damage) {
+pub(super) fn note_corruption(damage: &Corruption) {
     note(&format!("warning: skipped {damage}"));
 }
 
@@ -122,7 +123,7 @@ pub(super) async fn restore_into(
     until: Until<'_>,
     data: &Workspace,
     task: &str,
-) -> (Result<Restored>, Vec<Damage>) {
+) -> (Result<Restored>, Vec<Corruption>) {
     let (line, mut found) = (ProgressLine::new(), Vec::new());
     let progress =
         |progress: &Progress| line.show(&Progress { task: task.to_owned(), ..progress.clone() });

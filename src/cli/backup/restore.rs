@@ -14,7 +14,7 @@ use kvdb_replica::storage::Workspace;
 use tokio::sync::mpsc;
 
 use super::access::{
-    Result, Selection, next_write, note_damage, print_restored, read_timelines, restore_into,
+    Result, Selection, next_write, note_corruption, print_restored, read_timelines, restore_into,
     scratch, wrong_directory,
 };
 use crate::cli::bucket::export::Lines;
@@ -169,7 +169,7 @@ impl Restore {
             ));
         }
         let (restored, found) = restore_into(&store, &timelines, until, data, "restore").await;
-        found.iter().for_each(note_damage);
+        found.iter().for_each(note_corruption);
         let restored = restored?;
         if has_several {
             note(&format!("using timeline {}", restored.timeline));

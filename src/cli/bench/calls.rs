@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use super::options::Work;
 use super::stages::Stages;
 use crate::bench::Random;
-use crate::bench::http::{Answer, LineGenerator, Request, RequestGenerator};
+use crate::bench::http::{LineGenerator, Request, RequestGenerator, Response};
 
 /// Prefix of all keys that a benchmark writes.
 pub(super) const PREFIX: &str = "bench:";
@@ -147,7 +147,7 @@ impl ClientCalls {
         ClientCalls { calls: calls.clone(), random, length: None }
     }
 
-    fn ask_plain(&mut self, work: Work, request: &mut Request) {
+    fn plain_request(&mut self, work: Work, request: &mut Request) {
         request.path.push_str(&self.calls.bucket);
         push_key(&mut request.path, self.random.below(self.calls.keys));
         self.length = None;
@@ -241,10 +241,10 @@ impl RequestGenerator for ClientCalls {
                 return;
             }
         };
-        self.ask_plain(work, request);
+        self.plain_request(work, request);
     }
 
-    fn check_answer(&mut self, answer: &Answer<'_>) -> Result<(), String> {
+    fn check_response(&mut self, answer: &Response<'_>) -> Result<(), String> {
         if let Some(stages) = &self.calls.stages {
             stages.lock().add(answer.header("server-timing").unwrap_or_default());
         }
@@ -278,7 +278,7 @@ mod tests {
         }
     }
 
-    fn asked(client: &mut ClientCalls, serial: u64) -> Request {
+    fn requested(client: &mut ClientCalls, serial: u64) -> Request {
         let mut request = Request::default();
         request.clear();
         client.next_request(serial, &mut request);
@@ -287,7 +287,7 @@ mod tests {
 
     #[test]
     fn each_work_sends_its_request() {
-        let ask = |work| asked(&mut ClientCalls::new(&calls(CallKind::Plain(work, 0)), 3), 0);
+        let ask = |work| requested(&mut ClientCalls::new(&calls(CallKind::Plain(work, 0)), 3), 0);
         let put = ask(Work::Put);
         assert_eq!((put.method, put.body.len()), ("PUT", 16));
         assert!(put.path.starts_with("/b/bench:000000"), "{}", put.path);
@@ -300,7 +300,8 @@ mod tests {
     #[test]
     fn mixed_work_has_its_share_of_reads() {
         let mut client = ClientCalls::new(&calls(CallKind::Plain(Work::Mixed, 80)), 0);
-        let reads = (0..1000).filter(|serial| asked(&mut client, *serial).method == "GET").count();
+        let reads =
+            (0..1000).filter(|serial| requested(&mut client, *serial).method == "GET").count();
         assert!((750..850).contains(&reads), "{reads}");
     }
 
@@ -315,7 +316,7 @@ mod tests {
         let mut client =
             ClientCalls::new(&calls(CallKind::Script("/b/scripts/s".to_owned(), parts)), 0);
         for serial in 0..200 {
-            let request = asked(&mut client, serial);
+            let request = requested(&mut client, serial);
             assert_eq!((request.method, request.path.as_str()), ("POST", "/b/scripts/s"));
             let body = String::from_utf8(request.body).unwrap();
             let rest = body.strip_prefix("a%20b=").unwrap();

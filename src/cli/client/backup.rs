@@ -8,9 +8,9 @@ use kvdb_client::{ClientError, Result};
 const PART_BYTES_MAX: usize = 128 << 20;
 
 /// An answer that comes in pieces of any size.
-pub struct Pieces(pub(super) reqwest::Response);
+pub struct Chunks(pub(super) reqwest::Response);
 
-impl Pieces {
+impl Chunks {
     /// Returns the next piece; `None` at the end.
     pub async fn next(&mut self) -> Result<Option<Bytes>> {
         let piece = self.0.chunk().await;

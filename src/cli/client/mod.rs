@@ -30,7 +30,7 @@ use kvdb_core::version;
 use kvdb_replica::tls::ClientTls;
 
 pub use self::app::LogQuery;
-pub use self::backup::{Parts, Pieces};
+pub use self::backup::{Chunks, Parts};
 pub use self::indexes::IndexQuery;
 pub use self::jobs::JobQuery;
 pub(crate) use self::transactions::{BULK_BYTES_MIN, ROOM_WAIT};
@@ -167,11 +167,11 @@ impl Client {
     }
 
     /// Exports a bucket, as lines of JSON that lose nothing.
-    pub async fn export(&self, bucket: &str) -> Result<Pieces> {
+    pub async fn export(&self, bucket: &str) -> Result<Chunks> {
         let path = format!("{}?export", paths::keys(bucket));
         let agent = concat!("kvdb/", env!("CARGO_PKG_VERSION"));
         let request = self.request(Method::GET, &path).header(http::header::USER_AGENT, agent)?;
-        self.transport.open(request).await.map(Pieces)
+        self.transport.open(request).await.map(Chunks)
     }
 
     /// Changes the policy of a bucket. Without a key that the bucket accepts, the admin key is sent: it can replace a lost

@@ -31,7 +31,7 @@ Examples:
 A cluster has a CA of its own: each node with a certificate of it can enter.")]
     Ca {
         #[command(flatten)]
-        place: Place,
+        place: Directory,
         /// Days for which it is valid.
         #[arg(long, default_value_t = 3650, value_parser = clap::value_parser!(u32).range(1..=DAYS_MAX))]
         days: u32,
@@ -51,7 +51,7 @@ Examples:
         #[arg(long = "name", value_name = "HOST", value_delimiter = ',')]
         names: Vec<String>,
         #[command(flatten)]
-        place: Place,
+        place: Directory,
         #[command(flatten)]
         life: Life,
     },
@@ -64,7 +64,7 @@ Examples:
         /// Name of the client.
         name: String,
         #[command(flatten)]
-        place: Place,
+        place: Directory,
         #[command(flatten)]
         life: Life,
     },
@@ -78,7 +78,7 @@ Examples:
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Place {
+pub(crate) struct Directory {
     /// Directory of the CA and of the new files.
     #[arg(long, default_value = "certs")]
     dir: PathBuf,
@@ -97,12 +97,12 @@ pub(crate) struct Life {
 impl Cert {
     pub(crate) fn run(self) -> Result<(), CliError> {
         match self {
-            Cert::Ca { place: Place { dir }, days } => {
+            Cert::Ca { place: Directory { dir }, days } => {
                 let made = create(&dir, "ca", false, || Authority::create(days))?;
                 note("Keep the key of the CA where no node and no client can read it.");
                 print(made.as_bytes())
             }
-            Cert::Node { id, names, place: Place { dir }, life } => {
+            Cert::Node { id, names, place: Directory { dir }, life } => {
                 let old = dir.join(format!("{}.pem", file_name(id)));
                 let mut all = match names.is_empty() && life.renew && old.exists() {
                     true => own_names(id, &old)?,
@@ -119,7 +119,7 @@ impl Cert {
                 let issue = || open_ca(&dir)?.issue_node(id, &all, life.days);
                 print(create(&dir, &file_name(id), life.renew, issue)?.as_bytes())
             }
-            Cert::Client { name, place: Place { dir }, life } => {
+            Cert::Client { name, place: Directory { dir }, life } => {
                 check_client_name(&name)?;
                 let issue = || open_ca(&dir)?.issue_client(&name, life.days);
                 print(create(&dir, &name, life.renew, issue)?.as_bytes())
@@ -271,7 +271,7 @@ mod tests {
     #[test]
     fn files_are_replaced_only_if_that_is_wanted_and_keys_stay_private() {
         let dir = tempfile::tempdir().unwrap();
-        let place = || Place { dir: dir.path().join("certs") };
+        let place = || Directory { dir: dir.path().join("certs") };
         let node = |renew| {
             let names = if renew { vec![] } else { vec!["10.0.0.1".to_owned()] };
             Cert::Node { id: 7, names, place: place(), life: life(renew) }.run()

@@ -112,7 +112,7 @@ impl Cluster {
             }
             Cluster::Snapshot => client.snapshot().await?,
             Cluster::Check => return scrub::check(client).await,
-            Cluster::Renew => return scrub::renew(client).await,
+            Cluster::Renew => return scrub::resync(client).await,
             Cluster::Version { raise, json } => {
                 let versions =
                     if raise { client.raise_version().await? } else { client.versions().await? };

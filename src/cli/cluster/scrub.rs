@@ -75,7 +75,7 @@ fn results(status: &Status, is_silent: impl Fn(&MemberStatus) -> bool) -> String
 }
 
 /// Has the server get a new copy of the data, and waits until it has it.
-pub(crate) async fn renew(client: &Client) -> Result<(), CliError> {
+pub(crate) async fn resync(client: &Client) -> Result<(), CliError> {
     let mut status = client.renew_data().await?;
     let (began, line) = (Instant::now(), StatusLine::alone());
     let own = |status: &Status| {

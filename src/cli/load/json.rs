@@ -37,7 +37,7 @@ pub(super) fn parse(
     layout: &Layout,
     sink: &mut dyn Sink,
 ) -> Result<()> {
-    let place = Place { line: Cell::new(1), bytes: Cell::new(0), is_skipping: Cell::new(false) };
+    let place = Position { line: Cell::new(1), bytes: Cell::new(0), is_skipping: Cell::new(false) };
     let mut deserializer = serde_json::Deserializer::from_reader(Counted(&mut text, &place));
     let mut parser =
         Parser { format, layout, sink, place: &place, problem: None, has_values: None, count: 0 };
@@ -75,7 +75,7 @@ pub(super) fn parse(
 }
 
 /// The parser's place in the text.
-struct Place {
+struct Position {
     line: Cell<u64>,
     /// Since the last record.
     bytes: Cell<usize>,
@@ -83,11 +83,11 @@ struct Place {
 }
 
 /// `serde_json` reads byte by byte, so this knows its place.
-struct Counted<'p, R>(R, &'p Place);
+struct Counted<'p, R>(R, &'p Position);
 
 impl<R: BufRead> Read for Counted<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let Counted(text, Place { line, bytes, is_skipping }) = self;
+        let Counted(text, Position { line, bytes, is_skipping }) = self;
         let read = text.read(buffer)?;
         line.set(
             line.get() + buffer.iter().take(read).filter(|byte| **byte == b'\n').count() as u64,
@@ -108,7 +108,7 @@ struct Parser<'p> {
     format: Format,
     layout: &'p Layout,
     sink: &'p mut dyn Sink,
-    place: &'p Place,
+    place: &'p Position,
     /// The mistake that stopped the parser. serde would add a position of its own.
     problem: Option<String>,
     /// Set once a record is read: true if the records have a field for the value.

@@ -227,11 +227,11 @@ impl Run {
                 "writes that the script was refused: {count}; see `kvdb script failures {bucket} {name}`"
             ));
         }
-        print_answer(&answer)
+        print_response(&answer)
     }
 }
 
-fn print_answer(answer: &Response) -> Result<ExitCode> {
+fn print_response(answer: &Response) -> Result<ExitCode> {
     print_value(&answer.body)?;
     if answer.status.as_u16() >= 400 {
         note(&format!("the script answered {}", answer.status));

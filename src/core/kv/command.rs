@@ -51,7 +51,7 @@ impl Replaced {
 impl Command {
     /// A command for a bucket that is never there. It changes nothing: it marks a place in the log, at which all nodes note
     /// the digest of their state.
-    pub fn mark() -> Self {
+    pub fn scrub_marker() -> Self {
         Command {
             bucket: BucketId(u64::MAX),
             prev: CommandId::default(),
@@ -65,7 +65,7 @@ impl Command {
 
     /// A command that changes nothing, and marks nothing either.
     pub fn nothing() -> Self {
-        Command { seed: 1, ..Command::mark() }
+        Command { seed: 1, ..Command::scrub_marker() }
     }
 
     /// Returns true for a command that never changes anything. It has no time.

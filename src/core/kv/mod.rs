@@ -97,9 +97,7 @@
 
 // The core: rows, commands and transactions. It imports nothing from the features below, except that each write maintains
 // the indexes. `cluster-tests/tidy` enforces this.
-pub mod answer;
 pub mod apply;
-pub mod cause;
 pub mod command;
 pub mod id;
 pub mod json;
@@ -117,8 +115,10 @@ pub mod permission;
 pub mod placement;
 pub mod policy;
 pub mod record;
+pub mod response;
 pub mod role;
 pub mod store;
+pub mod trace_context;
 pub mod transaction;
 
 // The features.
@@ -143,7 +143,6 @@ pub mod golden;
 #[cfg(test)]
 mod tests;
 
-pub use answer::{Answer, REFUSED_WRITES, WARNING};
 pub use app::App;
 pub use app::mask::Secrets;
 pub use app_config::{AppConfig, Callable};
@@ -152,7 +151,6 @@ pub use apply::apply;
 pub use apply::{forget_nodes, record_nodes};
 pub use authority::grant;
 pub use batch::{BatchOperation, OperationResult, Results};
-pub use cause::{Cause, RequestId};
 pub use command::{Command, Effect, Outcome, Placing, Replaced, Write};
 pub use file::{File, FilePath};
 pub use hosts::HostName;
@@ -175,9 +173,11 @@ pub use placement::Placement;
 pub use policy::{Credential, Policy, PolicyPatch};
 pub use prefix::{DeletePrefix, Deleted};
 pub use record::{Record, Script, ScriptMode};
+pub use response::{REFUSED_WRITES, Response, WARNING};
 pub use role::Role;
 pub use secrets::SecretName;
 pub use store::{Get, SharedView, Store, View};
 pub use token::{Token, TokenRequest};
+pub use trace_context::{RequestId, TraceContext};
 pub use transaction::decode_cache::DECODED_ROW_BYTES_MAX;
 pub use transaction::{Finished, Lifetime, ListRange, Transaction};

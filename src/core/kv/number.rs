@@ -21,11 +21,11 @@ pub enum Number {
 impl Number {
     /// Parses the text of a number, with an optional sign.
     pub fn parse(text: &[u8]) -> Result<Self> {
-        let refuse = || Error::invalid("not a number: a counter is an int64 or float64 as text");
-        let text = std::str::from_utf8(text).map_err(|_| refuse())?.trim();
+        let reject = || Error::invalid("not a number: a counter is an int64 or float64 as text");
+        let text = std::str::from_utf8(text).map_err(|_| reject())?.trim();
         let digits = text.strip_prefix(['+', '-']).unwrap_or(text);
         if digits.is_empty() {
-            return Err(refuse());
+            return Err(reject());
         }
         // `5.0` is an integer, too.
         let whole = match text.split_once('.') {
@@ -42,7 +42,7 @@ impl Number {
         let plausible = digits.starts_with(|c: char| c.is_ascii_digit() || c == '.');
         match text.parse::<f64>() {
             Ok(float) if plausible && float.is_finite() => Ok(Number::Float(float)),
-            _ => Err(refuse()),
+            _ => Err(reject()),
         }
     }
 

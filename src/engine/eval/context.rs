@@ -7,8 +7,8 @@ use kvdb_core::error::{Error, Failure, Result};
 use kvdb_core::kv::coordination::call::ONCE;
 use kvdb_core::kv::coordination::queue;
 use kvdb_core::kv::{
-    Answer, BucketId, BucketMeta, Command, CommandId, Effect, Finished, Overlay, Record, Replaced,
-    Row, SharedView, Table, Transaction, idempotency,
+    BucketId, BucketMeta, Command, CommandId, Effect, Finished, Overlay, Record, Replaced,
+    Response, Row, SharedView, Table, Transaction, idempotency,
 };
 use kvdb_core::mutant::{self, Mutant};
 
@@ -65,8 +65,9 @@ impl Limits {
         ] {
             let max = limits.into_iter().filter(|max| *max > 0).min().unwrap_or(u64::MAX);
             let exempt = if after <= max.saturating_add(allowance) { leases } else { 0 };
-            let is_mark = || after <= max.saturating_add(allowance) && only_marks_periods(txn);
-            if after.saturating_sub(exempt) > before.max(max) && !is_mark() {
+            let is_scrub_marker =
+                || after <= max.saturating_add(allowance) && only_marks_periods(txn);
+            if after.saturating_sub(exempt) > before.max(max) && !is_scrub_marker() {
                 return Err(Error::Quota { what, max });
             }
         }
@@ -76,11 +77,11 @@ impl Limits {
 
 /// Returns true for the write with which `kvdb lock --once-per` records a success. It shares the allowance of locks.
 fn only_marks_periods(txn: &Transaction) -> bool {
-    let is_mark = |record: Record| record.value.is_empty() && record.expires_at.is_some();
+    let is_scrub_marker = |record: Record| record.value.is_empty() && record.expires_at.is_some();
     txn.writes().filter(|(row, _)| !matches!(row.table, Table::Expiry | Table::Idempotency)).all(
         |(row, value)| {
             is_key_with(row, ONCE)
-                && value.is_some_and(|value| Record::decode(value).is_ok_and(is_mark))
+                && value.is_some_and(|value| Record::decode(value).is_ok_and(is_scrub_marker))
         },
     )
 }
@@ -112,9 +113,9 @@ pub struct Context<'c> {
 
 /// The end of a run that has not failed.
 pub(super) enum Ran {
-    Responded(Answer),
+    Responded(Response),
     /// The command has this effect instead of the transaction's writes.
-    WithEffect(Answer, Effect),
+    WithEffect(Response, Effect),
     Step(StepResult),
     Suspended(Suspension),
 }
@@ -143,7 +144,7 @@ impl Context<'_> {
         let (mut result, effect, step) = match ran {
             Ok(Ran::Responded(answer)) => (Ok(answer), None, StepResult::Skipped),
             Ok(Ran::WithEffect(answer, effect)) => (Ok(answer), Some(effect), StepResult::Skipped),
-            Ok(Ran::Step(step)) => (Ok(Answer::text("")), None, step),
+            Ok(Ran::Step(step)) => (Ok(Response::text("")), None, step),
             Ok(Ran::Suspended(work)) => {
                 return Evaluation::new(txn.finish().overlay, Output::Suspended(work));
             }
@@ -151,7 +152,7 @@ impl Context<'_> {
                 return Evaluation::new(txn.finish().overlay, Output::Refused(error));
             }
             Err(error) if mutant::is(Mutant::NoRollback) && txn.writes().next().is_some() => (
-                Ok(Answer { status: 500, ..Answer::text(format!("{error}\n")) }),
+                Ok(Response { status: 500, ..Response::text(format!("{error}\n")) }),
                 None,
                 StepResult::Skipped,
             ),
@@ -171,7 +172,7 @@ impl Context<'_> {
         let effect = effect.or((!writes.is_empty() || saw_expiry).then_some(Effect::Write(writes)));
         let output = match effect {
             Some(effect) => {
-                let result = result.map(|answer| Answer {
+                let result = result.map(|answer| Response {
                     revision,
                     committed: answer.committed || (answer.status >= 400 && has_own_writes),
                     ..answer
@@ -181,7 +182,7 @@ impl Context<'_> {
             }
             None => Output::Read(result.map(|answer| match answer.idempotency_replayed {
                 true => answer,
-                false => Answer { revision: read_revision, ..answer },
+                false => Response { revision: read_revision, ..answer },
             })),
         };
         Evaluation { step, ..Evaluation::new(overlay, output) }

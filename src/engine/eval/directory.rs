@@ -2,7 +2,7 @@
 
 use kvdb_core::error::{Error, Failure, Result};
 use kvdb_core::kv::{
-    Answer, BucketName, Credential, Effect, Finished, Operation, PolicyPatch, Row, Transaction,
+    BucketName, Credential, Effect, Finished, Operation, PolicyPatch, Response, Row, Transaction,
     Write, grant, idempotency,
 };
 
@@ -13,9 +13,9 @@ use super::retry;
 /// The result of a creation.
 enum Created {
     /// The answer of the same call, which was completed before.
-    Earlier(Answer),
+    Earlier(Response),
     /// The bucket's first rows, and the answer.
-    Now(Vec<Write>, Answer),
+    Now(Vec<Write>, Response),
 }
 
 pub(super) fn create_bucket(
@@ -60,7 +60,7 @@ fn creation(
     }
     let policy = txn.encode_policy(&patch.create()?)?;
     let rows = vec![Write { row: Row::policy(), value: Some(policy) }];
-    let answer = Answer { status: 201, ..Answer::text(name.to_string()) };
+    let answer = Response { status: 201, ..Response::text(name.to_string()) };
     retry::record(cx, txn, &answer, None)?;
     Ok(Created::Now(rows, answer))
 }
@@ -75,11 +75,11 @@ pub(super) fn delete_bucket(
     if let Some(key) = &key {
         Operation::DeleteBucket.check_authority(&grant(txn, credential)?)?;
         // This bucket may be a later one with the name of the bucket that the first attempt deleted.
-        if let Some(answer) = idempotency::find_deletion_answer(txn, key)?.replay()? {
+        if let Some(answer) = idempotency::find_deletion_response(txn, key)?.replay()? {
             return Ok(Ran::Responded(answer));
         }
     }
-    let answer = Answer {
+    let answer = Response {
         revision: txn.revision(),
         ..Operation::DeleteBucket.run(txn, credential, cx.request.seed)?
     };

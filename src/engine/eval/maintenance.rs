@@ -1,6 +1,6 @@
 //! The leader's own requests: advance a bucket's time, remove expired rows, raise the cluster version.
 
-use kvdb_core::kv::{Answer, Effect, Finished, Row, Transaction, Write, expiry};
+use kvdb_core::kv::{Effect, Finished, Response, Row, Transaction, Write, expiry};
 
 use super::context::Context;
 use super::output::{Evaluation, Output, StepResult, Written};
@@ -24,9 +24,9 @@ pub(super) fn run(cx: &Context<'_>, mut txn: Transaction, maintenance: Maintenan
     let output = match &next_expiry {
         Ok(_) if wanted => {
             let command = cx.command(&overlay, now, Some(replaced), effect(writes));
-            Output::Wrote(Written { command, delta }, Ok(Answer::text("")))
+            Output::Wrote(Written { command, delta }, Ok(Response::text("")))
         }
-        Ok(_) => Output::Read(Ok(Answer::text(""))),
+        Ok(_) => Output::Read(Ok(Response::text(""))),
         Err(error) => Output::Read(Err(error.clone().into())),
     };
     let next_expiry = next_expiry.unwrap_or_default();

@@ -49,7 +49,7 @@ pub use self::prepare::prepare;
 pub use self::request::{BucketRequest, Maintenance, PlacingRequest, Request};
 pub use self::space::Allowed;
 pub use self::space::Gate;
-use kvdb_core::kv::{Answer, Operation, Overlay, hosts, token};
+use kvdb_core::kv::{Operation, Overlay, Response, hosts, token};
 
 /// Runs a request on top of an overlay, which must be trimmed to the context's view. The overlay comes back unchanged.
 pub fn evaluate(cx: &mut Context<'_>, overlay: Overlay) -> Evaluation {
@@ -81,7 +81,7 @@ pub fn evaluate(cx: &mut Context<'_>, overlay: Overlay) -> Evaluation {
             operation::once(cx, txn, |txn| token.create(txn, *seed))
         }
         BucketRequest::RevokeClusterToken(id) => {
-            operation::once(cx, txn, |txn| token::revoke(txn, id).map(|()| Answer::text("")))
+            operation::once(cx, txn, |txn| token::revoke(txn, id).map(|()| Response::text("")))
         }
         BucketRequest::ChangeJobs(change) => operation::once(cx, txn, |txn| change.run(txn, *seed)),
         BucketRequest::RaiseRevision(above, credential) => {
@@ -105,12 +105,12 @@ pub fn evaluate(cx: &mut Context<'_>, overlay: Overlay) -> Evaluation {
 }
 
 /// Runs a [routine](Request::is_routine) request only to bring its rows into memory. The real run meets any error again.
-pub fn rehearse(cx: &mut Context<'_>) {
+pub fn prefetch(cx: &mut Context<'_>) {
     let mut overlay = Overlay::default();
     overlay.trim(cx.meta);
     match &cx.request.kind {
         BucketRequest::Run(call, credential) => {
-            _ = script::rehearse(cx, &mut cx.begin(overlay), call, credential)
+            _ = script::prefetch(cx, &mut cx.begin(overlay), call, credential)
         }
         _ => _ = evaluate(cx, overlay),
     }

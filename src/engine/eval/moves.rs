@@ -6,8 +6,8 @@ use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::moves::{Change, Site, Step};
 use kvdb_core::kv::placement::{BEING_MOVED, State};
 use kvdb_core::kv::{
-    Answer, BucketMeta, Counts, Credential, DIRECTORY, Effect, Operation, Overlay, Placement,
-    Placing, Replaced, Row, Table, Transaction, Write, grant, store,
+    BucketMeta, Counts, Credential, DIRECTORY, Effect, Operation, Overlay, Placement, Placing,
+    Replaced, Response, Row, Table, Transaction, Write, grant, store,
 };
 use kvdb_core::version;
 
@@ -30,7 +30,7 @@ pub(super) fn place(
             let now =
                 if let Step::Open(_, source) = &request.step { now.max(source.now) } else { now };
             let command = cx.command(&overlay, now, replaced, effect);
-            Output::Wrote(Written { command, delta: Counts::default() }, Ok(Answer::text("")))
+            Output::Wrote(Written { command, delta: Counts::default() }, Ok(Response::text("")))
         }
         Err(error) => Output::Read(Err(error.into())),
     };
@@ -95,11 +95,11 @@ pub(super) fn raise_revision(
 ) -> Result<Ran> {
     Operation::DeleteBucket.check_authority(&grant(txn, credential)?)?;
     if txn.read_revision() > above {
-        return Ok(Ran::Responded(Answer::text("")));
+        return Ok(Ran::Responded(Response::text("")));
     }
     version::require(version::MOVES, txn.cluster_version()?)?;
     let revision = above + 1;
     let placement = Placement { history_start: revision, ..cx.meta.placement().clone() };
     let placing = Placing { placement, revision, ..Placing::default() };
-    Ok(Ran::WithEffect(Answer::text(""), Effect::Place(Box::new(placing))))
+    Ok(Ran::WithEffect(Response::text(""), Effect::Place(Box::new(placing))))
 }

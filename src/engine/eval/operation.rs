@@ -3,7 +3,7 @@
 use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::coordination::call::stamp;
 use kvdb_core::kv::coordination::{self, Action, Call, Caller};
-use kvdb_core::kv::{Answer, Credential, Operation, Transaction, grant};
+use kvdb_core::kv::{Credential, Operation, Response, Transaction, grant};
 
 use super::context::{Context, Ran};
 use super::retry;
@@ -38,12 +38,12 @@ pub(super) fn without_room(
 pub(super) fn once(
     cx: &Context<'_>,
     txn: &mut Transaction,
-    change: impl FnOnce(&mut Transaction) -> Result<Answer>,
+    change: impl FnOnce(&mut Transaction) -> Result<Response>,
 ) -> Result<Ran> {
     if let Some(answer) = retry::look_up(cx, txn)?.replay()? {
         return Ok(Ran::Responded(answer));
     }
-    let answer = Answer { revision: txn.revision(), ..change(txn)? };
+    let answer = Response { revision: txn.revision(), ..change(txn)? };
     retry::record(cx, txn, &answer, None)?;
     cx.limits.check_quotas(txn).map(|()| Ran::Responded(answer))
 }
@@ -67,7 +67,7 @@ pub(super) fn coordinate(
     };
     let reply = coordination::run(txn, call, &caller)?;
     let is_denial = reply.is_denial();
-    let answer = Answer { revision, ..reply.into_answer(call.action)? };
+    let answer = Response { revision, ..reply.into_response(call.action)? };
     if !is_denial {
         retry::record(cx, txn, &answer, None)?;
     }

@@ -2,13 +2,13 @@
 
 use kvdb_core::encoding;
 use kvdb_core::error::{Error, Failure};
-use kvdb_core::kv::{Answer, BucketId, BucketName, Command, Counts, Effect, Overlay, Row, Write};
+use kvdb_core::kv::{BucketId, BucketName, Command, Counts, Effect, Overlay, Response, Row, Write};
 
 use super::agenda::Wake;
 use crate::script::Suspension;
 
 /// The result of a call: an answer, or an error with the revision at which it was judged.
-pub type CallResult = std::result::Result<Answer, Failure>;
+pub type CallResult = std::result::Result<Response, Failure>;
 
 /// The result of one run of a request.
 pub struct Evaluation {

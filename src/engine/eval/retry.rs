@@ -9,8 +9,8 @@
 //!   with each attempt in `script/observed/headers.rs`.
 
 use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::idempotency::{self, Lookup, Resigned};
-use kvdb_core::kv::{Answer, IdempotencyKey, Transaction};
+use kvdb_core::kv::idempotency::{self, Lookup, SignedRetry};
+use kvdb_core::kv::{IdempotencyKey, Response, Transaction};
 use smol_str::SmolStr;
 
 use super::context::Context;
@@ -19,7 +19,7 @@ use crate::script::{Observed, Report, ScriptCall};
 /// Finds the record of an earlier attempt. If there is none, it checks that the bucket has room for one.
 pub(super) fn look_up(cx: &Context<'_>, txn: &mut Transaction) -> Result<Lookup> {
     let Some(key) = &cx.request.idempotency_key else { return Ok(Lookup::New) };
-    let found = idempotency::find_answer(txn, key)?;
+    let found = idempotency::find_response(txn, key)?;
     if found == Lookup::New {
         idempotency::check_capacity(txn, &cx.limits.idempotency)?;
     }
@@ -30,13 +30,13 @@ pub(super) fn look_up(cx: &Context<'_>, txn: &mut Transaction) -> Result<Lookup>
 pub(super) fn record(
     cx: &Context<'_>,
     txn: &mut Transaction,
-    answer: &Answer,
+    answer: &Response,
     observed: Option<&Observed>,
 ) -> Result<()> {
     match &cx.request.idempotency_key {
         Some(key) if answer.is_completed() && !txn.is_readonly() => {
             let used = observed.map(Observed::caller_use);
-            idempotency::record_answer(txn, key, answer, used, &cx.limits.idempotency)
+            idempotency::record_response(txn, key, answer, used, &cx.limits.idempotency)
         }
         _ => Ok(()),
     }
@@ -53,7 +53,7 @@ pub(super) fn needs_slow_digest(key: &IdempotencyKey, call: &ScriptCall, report:
         |(name, value): &(SmolStr, SmolStr)| name == "authorization" && value.starts_with("Basic");
     !key.is_hardened()
         && call.kind.may_suspend()
-        && report.result.as_ref().is_ok_and(Answer::is_completed)
+        && report.result.as_ref().is_ok_and(Response::is_completed)
         && report.observed.scripts.iter().any(|script| script.source.contains("kvdb.password"))
         && (mentions_password(&call.request.body)
             || call.vars.keys().any(|name| mentions_password(name.as_bytes()))
@@ -65,10 +65,10 @@ pub(super) fn needs_slow_digest(key: &IdempotencyKey, call: &ScriptCall, report:
 /// The run has seen the writes of the first attempt. So a failure after its check, such as "already paid", does not mean that
 /// the request has failed. The run may have ended at a fetch, which is not sent.
 pub(super) fn respond_to_signed(
-    first: &Resigned,
+    first: &SignedRetry,
     key: &IdempotencyKey,
     report: &mut Report,
-) -> Result<Answer> {
+) -> Result<Response> {
     let has_written = report.txn.writes().next().is_some();
     report.txn.discard();
     // The first record stays.
@@ -99,7 +99,7 @@ pub(super) fn respond_to_signed(
         }
         Ok(new) if new.status >= 400 => Ok(match has_passed && !matches!(new.status, 401 | 403) {
             true => first.status(),
-            false => Answer { committed: false, ..new },
+            false => Response { committed: false, ..new },
         }),
 
         Ok(_) if report.handoff.is_some() => Ok(first.status()),

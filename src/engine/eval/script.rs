@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use kvdb_core::error::{Error, LeaseConflict, Result};
 use kvdb_core::kv::idempotency::Lookup;
-use kvdb_core::kv::{Answer, Credential, Overlay, Transaction};
+use kvdb_core::kv::{Credential, Overlay, Response, Transaction};
 
 use super::context::{Context, Ran};
 use super::diagnostics::failures::Caller;
@@ -33,7 +33,7 @@ pub(super) fn call(
     let signed_before = match retry::look_up(cx, txn)? {
         Lookup::New => None,
         Lookup::Replay(answer) => return Ok(Ran::Responded(answer)),
-        Lookup::Resigned(first) => Some(first),
+        Lookup::SignedRetry(first) => Some(first),
         Lookup::NeedsSlowDigest if call.kind.may_suspend() => {
             return Ok(Ran::Suspended(Suspension::Digest));
         }
@@ -76,7 +76,7 @@ pub(super) fn call(
 }
 
 /// Reads the rows that a client's call would read, and leaves no trace in the logs and counts.
-pub(super) fn rehearse(
+pub(super) fn prefetch(
     cx: &mut Context<'_>,
     txn: &mut Transaction,
     call: &ScriptCall,
@@ -94,7 +94,7 @@ pub(super) fn call_unattended(
     cx: &mut Context<'_>,
     txn: &mut Transaction,
     (prepared, caller): &(PreparedCall, Caller<'_>),
-) -> Result<Answer> {
+) -> Result<Response> {
     let (mut report, took) = run(cx, txn, prepared)?;
     // A job's failure quotes the output.
     if let (Some(_), Ok(answer)) = (prepared.call.kind.job(), &mut report.result) {
@@ -125,7 +125,7 @@ fn finish(
     (call, caller): (&ScriptCall, &Caller<'_>),
     mut report: Report,
     took: Duration,
-) -> Result<Answer> {
+) -> Result<Response> {
     if let Err(error) = note_failed_takes(call, &mut report) {
         report.result = Err(error);
     }
@@ -161,7 +161,7 @@ fn note_failed_takes(call: &ScriptCall, report: &mut Report) -> Result<()> {
     let error = match &report.result {
         Ok(answer) if answer.is_completed() => None,
         // Released scripts may put a job back by rejecting the call.
-        Ok(Answer { status: ..500 | 503, .. })
+        Ok(Response { status: ..500 | 503, .. })
         | Err(Error::Conflict(_) | Error::PreconditionFailed(_) | Error::Forbidden(_))
             if !report.txn.is_strict()? =>
         {
@@ -175,7 +175,7 @@ fn note_failed_takes(call: &ScriptCall, report: &mut Report) -> Result<()> {
         }
         Ok(answer) => {
             let body = report.secrets.mask(&answer.body).into_owned().into();
-            check_status(&Answer { status: answer.status, body, ..Answer::default() }).err()
+            check_status(&Response { status: answer.status, body, ..Response::default() }).err()
         }
         Err(
             Error::NotInMemory | Error::Quota { .. } | Error::Lease(LeaseConflict::LockLost, _),
@@ -187,7 +187,7 @@ fn note_failed_takes(call: &ScriptCall, report: &mut Report) -> Result<()> {
 }
 
 /// Fails unless a script that has no caller has completed.
-pub(super) fn check_status(answer: &Answer) -> Result<()> {
+pub(super) fn check_status(answer: &Response) -> Result<()> {
     if answer.is_completed() {
         return Ok(());
     }

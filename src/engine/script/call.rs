@@ -7,7 +7,7 @@ use bytes::Bytes;
 use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::app::cache_rules::CacheRule;
 use kvdb_core::kv::{
-    Answer, BucketId, Cause, Grant, LineCost, Script, ScriptName, Secrets, Transaction,
+    BucketId, Grant, LineCost, Response, Script, ScriptName, Secrets, TraceContext, Transaction,
 };
 use serde::Serialize;
 use smol_str::SmolStr;
@@ -16,7 +16,7 @@ use super::kind::{CallKind, Rerun};
 use super::limits::Cost;
 use super::observed::{Observe, Observed};
 use super::random::Entropy;
-use super::refused_writes::RefusedWrites;
+use super::rejected_writes::RejectedWrites;
 use super::suspension::{Resumed, Suspension};
 
 /// The variable with the client's address, which no parameter can set.
@@ -36,7 +36,7 @@ pub struct HttpRequest {
     /// Set for a request to an app. Then `path` is relative to the app, and `headers` has `authorization`.
     pub app: Option<AppRequest>,
     /// Its ID and trace. A job has those of the request that created it.
-    pub cause: Option<Cause>,
+    pub cause: Option<TraceContext>,
 }
 
 /// A parameter of the query, or a field of a form.
@@ -178,7 +178,7 @@ pub struct Report {
     /// The transaction, with the writes to commit.
     pub txn: Box<Transaction>,
     /// The answer, or the error that ended the script.
-    pub result: Result<Answer>,
+    pub result: Result<Response>,
     /// The resources that the call used.
     pub cost: Cost,
     /// The lines of `kvdb.log`, even if the script failed.
@@ -188,7 +188,7 @@ pub struct Report {
     /// The most expensive lines, if the call was profiled.
     pub lines: Vec<LineCost>,
     /// The writes that the script was refused.
-    pub refused_writes: RefusedWrites,
+    pub refused_writes: RejectedWrites,
     /// The work that remains.
     pub handoff: Option<Handoff>,
     /// The inputs that it used besides rows.

@@ -18,7 +18,7 @@ use super::profile::Profile;
 use super::random::{History, Random};
 use super::rejection::Rejections;
 use super::session::{Session, writes};
-use super::strict::Doubts;
+use super::strict::Warnings;
 use super::{arguments, numbers};
 
 /// Maximum calls of [`Host::advise`] that make a warning, repeated ones included.
@@ -34,7 +34,7 @@ pub(super) struct Host {
     /// `kvdb.req.headers`, for as long as it is empty so that its reads can be observed.
     pub(super) lazy_headers: RefCell<Option<Table>>,
     /// Not in the session, which a function may hold while it reports an error.
-    pub(super) doubts: RefCell<Doubts>,
+    pub(super) doubts: RefCell<Warnings>,
     pub(super) rejections: RefCell<Rejections>,
     /// The same goes for what decoding JSON would lose: see `functions/json_origins.rs`.
     pub(super) json_origins: RefCell<Option<Table>>,
@@ -109,7 +109,7 @@ impl Host {
             } else {
                 ". It returned nil: check its error, or call `kvdb.strict()`"
             };
-            self.doubt(lua, &format!("`kvdb.{function}`: {message}{advice}"))?;
+            self.warn_or_fail(lua, &format!("`kvdb.{function}`: {message}{advice}"))?;
         }
         Ok(result)
     }
@@ -136,7 +136,7 @@ impl Host {
     }
 
     /// Reports a [doubtful operation](super::strict): with an error in strict mode, and otherwise with a warning.
-    pub(super) fn doubt(&self, lua: &Lua, message: &str) -> mlua::Result<()> {
+    pub(super) fn warn_or_fail(&self, lua: &Lua, message: &str) -> mlua::Result<()> {
         if self.is_strict() { Err(raise(lua, message)) } else { self.warn(lua, message) }
     }
 
@@ -177,7 +177,11 @@ impl Host {
 
     /// Reports a number that may be a rounded integer.
     pub(super) fn check_exact(&self, lua: &Lua, value: &Value) -> mlua::Result<()> {
-        if numbers::may_be_rounded(value) { self.doubt(lua, numbers::ROUNDED) } else { Ok(()) }
+        if numbers::may_be_rounded(value) {
+            self.warn_or_fail(lua, numbers::ROUNDED)
+        } else {
+            Ok(())
+        }
     }
 
     /// Logs a warning about the running line.

@@ -48,7 +48,6 @@
 //! [`suspension`] waits for a fetch or a password hash, [`observed`] records the inputs besides rows, and [`secrets`] keeps
 //! secrets out of messages. The functions that only apps need are in `functions/app/`.
 
-mod answer;
 mod arguments;
 mod call;
 mod functions;
@@ -66,8 +65,9 @@ mod observed;
 mod outline;
 mod profile;
 mod random;
-mod refused_writes;
+mod rejected_writes;
 mod rejection;
+mod response;
 mod routes;
 mod scope;
 mod secrets;
@@ -90,7 +90,7 @@ pub use luau::compile::check;
 pub use observed::{Inputs, Observe, Observed};
 
 pub use random::Entropy;
-pub use refused_writes::RefusedWrites;
+pub use rejected_writes::RejectedWrites;
 pub use strict::LIST_WARNING;
 pub use suspension::fetch::{Fetch, Fetched};
 pub use suspension::password::{HashCost, PasswordInput, PasswordResult};

@@ -139,7 +139,7 @@ impl UserData for Int64 {
             for value in [a, b] {
                 match text(lua, &value)? {
                     Some(text) => joined.extend_from_slice(&text.as_bytes()),
-                    None => return Err(refuse(lua, "concatenate", &value)),
+                    None => return Err(reject(lua, "concatenate", &value)),
                 }
             }
             lua.create_string(&joined)
@@ -185,10 +185,10 @@ fn arithmetic(lua: &Lua, verb: &str, a: &Value, b: &Value, work: Operator) -> ml
 }
 
 fn operand(lua: &Lua, verb: &str, value: &Value) -> mlua::Result<i128> {
-    whole(value).map(i128::from).ok_or_else(|| refuse(lua, verb, value))
+    whole(value).map(i128::from).ok_or_else(|| reject(lua, verb, value))
 }
 
-fn refuse(lua: &Lua, verb: &str, value: &Value) -> mlua::Error {
+fn reject(lua: &Lua, verb: &str, value: &Value) -> mlua::Error {
     let what = match value {
         Value::Number(float) => float.to_string(),
         value => format!("a {}", value.type_name()),

@@ -81,9 +81,9 @@ impl Outline {
 }
 
 /// The line of a script that is running.
-pub(super) struct Place(Arc<Outline>, usize);
+pub(super) struct Location(Arc<Outline>, usize);
 
-impl Place {
+impl Location {
     /// Returns `None` if no script of the bucket is running.
     pub(super) fn running(host: &Host, lua: &Lua) -> mlua::Result<Option<Self>> {
         let Some((name, line)) = stack::innermost(lua) else { return Ok(None) };
@@ -99,7 +99,9 @@ impl Place {
                 .inspect(|outline| OUTLINES.insert(script.sha256, Arc::clone(outline))),
             None => Err(Error::Overloaded("the script is not loaded".to_owned())),
         };
-        outline.map(|outline| Some(Place(outline, line))).map_err(|error| host.budget.fail(error))
+        outline
+            .map(|outline| Some(Location(outline, line)))
+            .map_err(|error| host.budget.fail(error))
     }
 
     /// Returns true if the script reads a global by its name, and assigns it nowhere.
@@ -139,7 +141,7 @@ pub(super) fn advise_ignored(
     position: usize,
     message: impl FnOnce() -> String,
 ) -> mlua::Result<()> {
-    match Place::running(host, lua)? {
+    match Location::running(host, lua)? {
         Some(place) if !place.expands_into(function, position) => host.advise(lua, &message()),
         _ => Ok(()),
     }

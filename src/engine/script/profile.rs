@@ -25,7 +25,7 @@ const BATCH: u64 = 61;
 /// Reads and writes.
 type Accesses = [u64; 2];
 /// A script and its line.
-type Place = (SmolStr, usize);
+type Location = (SmolStr, usize);
 
 #[derive(Default)]
 struct Charged {
@@ -37,10 +37,10 @@ struct Charged {
 #[derive(Default)]
 pub(super) struct Profile {
     /// The time, step and line of the previous sample.
-    last: Option<(Instant, u64, Option<Place>)>,
+    last: Option<(Instant, u64, Option<Location>)>,
     /// The call's reads and writes when they were last charged.
     accesses: Accesses,
-    lines: HashMap<Place, Charged>,
+    lines: HashMap<Location, Charged>,
 }
 
 impl Profile {
@@ -50,7 +50,11 @@ impl Profile {
     }
 
     /// Charges new reads and writes to the running line, given the call's totals.
-    pub(super) fn count_accesses(&mut self, totals: Accesses, place: impl Fn() -> Option<Place>) {
+    pub(super) fn count_accesses(
+        &mut self,
+        totals: Accesses,
+        place: impl Fn() -> Option<Location>,
+    ) {
         for (kind, (charged, total)) in self.accesses.iter_mut().zip(totals).enumerate() {
             let batch = if *charged < EXACT_ACCESSES { 1 } else { BATCH };
             if total >= *charged + batch
@@ -63,7 +67,7 @@ impl Profile {
     }
 
     /// Takes a sample, given the call's steps so far. The first one charges nothing.
-    pub(super) fn sample(&mut self, place: Option<Place>, fuel: u64) {
+    pub(super) fn sample(&mut self, place: Option<Location>, fuel: u64) {
         let now = Instant::now();
         let Some(((then, before, previous), place)) =
             self.last.replace((now, fuel, place.clone())).zip(place)

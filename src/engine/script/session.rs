@@ -5,12 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::{Answer, Key, Permission, Transaction};
+use kvdb_core::kv::{Key, Permission, Response, Transaction};
 use kvdb_core::mutant::{self, Mutant};
 use mlua::Table;
 use smol_str::SmolStr;
 
-use super::answer::AnswerBuilder;
 use super::call::{Handoff, HttpRequest, PreparedCall, Report};
 use super::kind::CallKind;
 use super::limits::Cost;
@@ -18,7 +17,8 @@ use super::log::Log;
 use super::modules::Modules;
 use super::observed::Observed;
 use super::random::Random;
-use super::refused_writes::RefusedWrites;
+use super::rejected_writes::RejectedWrites;
+use super::response::ResponseBuilder;
 use super::scope::Scope;
 use super::secrets::SeenSecrets;
 use super::suspension::Earlier;
@@ -26,10 +26,10 @@ use super::suspension::Earlier;
 pub(super) struct Session {
     pub(super) txn: Box<Transaction>,
     pub(super) scope: Scope,
-    pub(super) answer: AnswerBuilder,
+    pub(super) answer: ResponseBuilder,
     pub(super) modules: Modules,
     pub(super) log: Log,
-    pub(super) refused_writes: RefusedWrites,
+    pub(super) refused_writes: RejectedWrites,
     /// The IDs of new tokens derive from it.
     pub(super) seed: u64,
     pub(super) vars: Arc<BTreeMap<SmolStr, Bytes>>,
@@ -58,10 +58,10 @@ impl Session {
             now: earlier.fetches.time().unwrap_or(txn.now().max(txn.clock())),
             txn,
             scope: Scope::new(grant.clone()),
-            answer: AnswerBuilder::default(),
+            answer: ResponseBuilder::default(),
             modules: Modules::new(call.name.clone(), Arc::clone(script)),
             log: Log::default(),
-            refused_writes: RefusedWrites::default(),
+            refused_writes: RejectedWrites::default(),
             seed: *seed,
             vars: Arc::clone(&call.vars),
             request: Arc::clone(&call.request),
@@ -98,7 +98,7 @@ impl Session {
         let result = ended.and_then(|()| {
             if let Some(Handoff::Suspend(_)) = handoff {
                 txn.discard();
-                return Ok(Answer::default());
+                return Ok(Response::default());
             }
             let (answer, keep) = answer.finish();
             if !keep {

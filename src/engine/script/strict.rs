@@ -1,7 +1,7 @@
 //! Doubtful operations: those that let a script report success although it has probably done the wrong thing.
 //!
 //! After `kvdb.strict()` they are errors. Otherwise they keep their results, and log a warning. Most are decided at once, by
-//! [`Host::doubt`](super::host::Host::doubt). This file has those that only the end of the call can decide.
+//! [`Host::warn_or_fail`](super::host::Host::warn_or_fail). This file has those that only the end of the call can decide.
 //!
 //! In a strict bucket every call is strict, and the operations of [`Host::advise`](super::host::Host::advise) are errors too.
 //! Released programs rely on both sets, so a further error needs a new [rule set](kvdb_core::kv::policy::STRICT_RULES).
@@ -23,25 +23,25 @@ const CUT_LISTS_MAX: usize = 64;
 
 /// The mode of a call, and its open doubts.
 #[derive(Default)]
-pub(super) struct Doubts {
+pub(super) struct Warnings {
     pub(super) is_strict: bool,
     pub(super) is_strict_bucket: bool,
     pub(super) advised: u32,
     /// The finding about a result of the script that nobody receives.
     dropped_result: Option<String>,
-    open: Vec<Doubt>,
+    open: Vec<Warning>,
 }
 
-struct Doubt {
+struct Warning {
     /// Of a cut list: its `more` or `cursor`. A script that reads this knows of the rest.
     continuation: Option<Bytes>,
     message: String,
     is_error: bool,
 }
 
-impl Doubts {
+impl Warnings {
     pub(super) fn begin(is_strict_bucket: bool) -> Self {
-        Doubts { is_strict: is_strict_bucket, is_strict_bucket, ..Doubts::default() }
+        Warnings { is_strict: is_strict_bucket, is_strict_bucket, ..Warnings::default() }
     }
 
     /// Notes that a default limit has cut a list. `field` is `more` or `cursor`.
@@ -56,7 +56,7 @@ impl Doubts {
             ),
         };
         self.open.truncate(CUT_LISTS_MAX - 1);
-        self.open.push(Doubt {
+        self.open.push(Warning {
             continuation: Some(continuation),
             message,
             is_error: self.is_strict,
@@ -75,7 +75,7 @@ impl Doubts {
             let message = format!(
                 "script `{script}` returns `{{err = …}}`, but a returned value is ignored: call `kvdb.abort(409, text)`"
             );
-            self.open.push(Doubt { continuation: None, message, is_error: self.is_strict });
+            self.open.push(Warning { continuation: None, message, is_error: self.is_strict });
         } else if !(value.is_nil() && second.is_nil()) {
             self.dropped_result = Some(format!(
                 "script `{script}` returns a value, which is dropped: call `kvdb.respond(200, value)` to send it, or `kvdb.abort(409, text)` to refuse the request"
@@ -85,14 +85,14 @@ impl Doubts {
 
     /// Logs the doubts that are still open, or fails with the first that arose in strict mode.
     pub(super) fn settle(self, handoff: Option<&Handoff>, log: &mut Log) -> Result<()> {
-        let counts = |doubt: &Doubt| match handoff {
+        let counts = |doubt: &Warning| match handoff {
             // The call runs again.
             Some(Handoff::Suspend(_)) => false,
             // A warning about a list fails `kvdb test`, and in 0.4 a call that watches has none.
             Some(Handoff::Watch(_)) => doubt.is_error,
             None => true,
         };
-        for Doubt { message, is_error, .. } in self.open.into_iter().filter(counts) {
+        for Warning { message, is_error, .. } in self.open.into_iter().filter(counts) {
             if is_error {
                 return Err(Error::Script { message, traceback: None });
             }

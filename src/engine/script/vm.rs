@@ -22,7 +22,7 @@ use super::messages;
 use super::random::History;
 use super::rejection::{Rejection, with_message};
 use super::session::Session;
-use super::strict::Doubts;
+use super::strict::Warnings;
 use super::suspension::rerun::{self, Review};
 
 /// Number of calls after which a machine is replaced, so that nothing accumulates in it.
@@ -33,13 +33,13 @@ const GARBAGE_BYTES_MAX: usize = 1 << 20;
 /// Runs scripts. Each thread has its own, with a machine and a cache of compiled scripts.
 pub struct Vm {
     host: Rc<Host>,
-    machine: Option<Machine>,
+    machine: Option<Instance>,
     extension: Option<Extension>,
     #[cfg(test)]
-    machines_made: u64,
+    vms_made: u64,
 }
 
-struct Machine {
+struct Instance {
     sandbox: Sandbox,
     /// Memory in use after the last full collection.
     idle_bytes: Cell<usize>,
@@ -63,7 +63,7 @@ impl Vm {
             host: Rc::new(Host::new(limits)),
             machine: None,
             #[cfg(test)]
-            machines_made: 0,
+            vms_made: 0,
         };
         vm.prepare()?;
         Ok(vm)
@@ -104,7 +104,7 @@ impl Vm {
             Err(error) => return not_run(txn, error),
         };
         match txn.is_strict() {
-            Ok(is_strict) => *self.host.doubts.borrow_mut() = Doubts::begin(is_strict),
+            Ok(is_strict) => *self.host.doubts.borrow_mut() = Warnings::begin(is_strict),
             Err(error) => return not_run(txn, error),
         }
         machine.runs += 1;
@@ -125,18 +125,18 @@ impl Vm {
             let sandbox = Sandbox::new(&self.host, self.extension.as_ref()).map_err(internal)?;
             sandbox.lua.gc_collect().map_err(internal)?;
             let idle_bytes = Cell::new(sandbox.lua.used_memory());
-            self.machine = Some(Machine { sandbox, idle_bytes, runs: 0 });
+            self.machine = Some(Instance { sandbox, idle_bytes, runs: 0 });
             #[cfg(test)]
             {
-                self.machines_made += 1;
+                self.vms_made += 1;
             }
         }
         Ok(())
     }
 
     #[cfg(test)]
-    pub(super) fn machines_made(&self) -> u64 {
-        self.machines_made
+    pub(super) fn vms_made(&self) -> u64 {
+        self.vms_made
     }
 
     #[cfg(test)]
@@ -150,7 +150,7 @@ impl Vm {
     }
 }
 
-impl Machine {
+impl Instance {
     /// Runs the function of a script. Also returns the review of its requests, and true if the machine must be replaced.
     fn run(
         &self,
@@ -224,10 +224,10 @@ fn outcome(
 ) -> Result<()> {
     let rejections = host.rejections.take();
     match (fatal, ended) {
-        (Some(fatal), _) => Err(host.budget.with_place(fatal)),
+        (Some(fatal), _) => Err(host.budget.with_location(fatal)),
         (None, Err(error)) if !session.answer.has_ended() => {
             if is_out_of_memory(&error) {
-                Err(host.budget.with_place(host.budget.memory_error()))
+                Err(host.budget.with_location(host.budget.memory_error()))
             } else if session.met_invalid_text && has_invalid_text(session) {
                 Err(Error::invalid("the request has text that is not UTF-8"))
             } else {

@@ -168,7 +168,7 @@ async fn admit(
 }
 
 fn fail(server: &ServerState, head: &RequestHead, mut failure: Failure) -> Response {
-    server.node.stop_if_damaged(&failure.error);
+    server.node.stop_if_corrupt(&failure.error);
     // A host does not reveal its bucket's name, which may be all that protects the keys.
     if let (Some(site), Error::NotFound { what: Missing::Bucket, .. }) =
         (&head.site, &failure.error)

@@ -10,7 +10,7 @@ use http::header::{
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::App;
-use kvdb_core::kv::cause::REQUEST_ID;
+use kvdb_core::kv::trace_context::REQUEST_ID;
 use kvdb_core::kv::web::Web;
 
 use super::call::{read_app_rows, site};

@@ -24,7 +24,9 @@ use crate::request::head::RequestHead;
 use crate::request::site::Site;
 use crate::response::failure::error_response;
 use crate::response::format::accepts;
-use crate::response::{Outcome, from_answer, with_applied, with_cookies_of, with_headers_of};
+use crate::response::{
+    Outcome, from_call_response, with_applied, with_cookies_of, with_headers_of,
+};
 use crate::server::state::ServerState;
 
 const NOT_FOUND_PAGE: &str = "404.html";
@@ -79,7 +81,7 @@ pub(super) async fn read(
         return Ok(or_substitute(head, with_applied(response, Applied::No), substitute).await?);
     }
     let revision = answer.revision;
-    let response = with_applied(from_answer(answer)?, Applied::No);
+    let response = with_applied(from_call_response(answer)?, Applied::No);
     let Some(prefix) = run.watched else {
         return Ok(or_substitute(head, response, substitute).await?);
     };

@@ -249,7 +249,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         runs: Runs::Node,
         audit: Some("get a new copy of the data"),
         metric: "integrity",
-        handler: |server, _, _| cluster::renew(server).boxed(),
+        handler: |server, _, _| cluster::resync(server).boxed(),
         ..CHANGE
     },
     Endpoint {

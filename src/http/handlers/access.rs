@@ -14,7 +14,7 @@ use kvdb_core::kv::limits::TOKEN_TTL_DEFAULT;
 use kvdb_core::kv::policy::{AccessKey, KeyHash};
 use kvdb_core::kv::rotation::Rotation;
 use kvdb_core::kv::token::{self, MAC_BYTES};
-use kvdb_core::kv::{Answer, DIRECTORY, NamedToken, Operation, Transaction, last_use};
+use kvdb_core::kv::{self, DIRECTORY, NamedToken, Operation, Transaction, last_use};
 use kvdb_engine::eval::{BucketRequest, CallResult};
 use kvdb_node::node::{PREVIOUS_ADMIN_KEY, random_bytes};
 
@@ -54,7 +54,7 @@ pub(crate) async fn create_token(
     tracing::info!(target: "kvdb::http::handlers::access", id = &*id, name, permissions, request, "created a named token");
     let body = [&created.body[..], b".", secret.as_bytes()].concat().into();
     // The token exists by now, so an error here may not say that nothing was applied.
-    let answer = format_token(head, Answer { body, ..created });
+    let answer = format_token(head, kv::Response { body, ..created });
     let response = from_result(answer.map_err(|e| Error::Unknown(e.to_string()).into()))?;
     Ok(with_ignored(response, &ignored))
 }
@@ -173,7 +173,7 @@ async fn with_uses_of_others(
     let mut all: BTreeMap<_, _> = tokens.into_iter().map(|own| (own.id.clone(), own)).collect();
     let (request, mut is_complete) =
         (peer_request(head, format!("{}?format=json", head.path)), true);
-    for response in server.node.group().ask_others(&request).await {
+    for response in server.node.group().request_others(&request).await {
         let listed =
             response.map(|response| serde_json::from_slice::<Vec<TokenInfo>>(response.body()));
         let Ok(Ok(listed)) = listed else {

@@ -27,7 +27,7 @@ pub(crate) async fn state(server: &Arc<ServerState>, head: &RequestHead) -> Outc
     Ok(until_revoked(
         server,
         head,
-        answer(server.node.services().backups.copy_state().await?, permit),
+        response(server.node.services().backups.copy_state().await?, permit),
     ))
 }
 
@@ -36,7 +36,7 @@ pub(crate) async fn log(server: &Arc<ServerState>, head: &RequestHead) -> Outcom
     let from = head.query.count("from", 0)? as u64;
     let permit = server.admission.admit_backup()?;
     match server.node.services().backups.copy_log(from).await? {
-        Some(parts) => Ok(until_revoked(server, head, answer(parts, permit))),
+        Some(parts) => Ok(until_revoked(server, head, response(parts, permit))),
         None => {
             let text =
                 format!("entry {from} is no longer in this node's log: a new base is needed");
@@ -86,7 +86,7 @@ fn until_revoked(server: &Arc<ServerState>, head: &RequestHead, response: Respon
     response.map(|body| Body::from_stream(body.into_data_stream().map(check)))
 }
 
-fn answer(parts: PartStream, permit: OwnedSemaphorePermit) -> Response {
+fn response(parts: PartStream, permit: OwnedSemaphorePermit) -> Response {
     let pieces = stream::unfold((parts, permit), async |(mut parts, permit)| {
         let part = parts.recv().await?;
         let length = u32::try_from(part.len()).unwrap_or(u32::MAX).to_le_bytes();

@@ -16,7 +16,9 @@ use crate::request::head::RequestHead;
 use crate::request::idempotency::read_idempotency_key;
 use crate::request::names::{Ignored, Others};
 use crate::response::format::Format;
-use crate::response::{self, JSON, Outcome, from_answer, from_result, to_json, with_ignored};
+use crate::response::{
+    self, JSON, Outcome, from_call_response, from_result, to_json, with_ignored,
+};
 use crate::server::state::ServerState;
 
 /// Minimum length of the `Idempotency-Key` of a creation, in bytes.
@@ -73,7 +75,7 @@ pub(crate) async fn create(
     let idempotency_key = read_creation_key(head, &body)?;
     let answer = server.node.group().create_bucket(name, policy, idempotency_key).await?;
     let response =
-        answer_creation(head, answer).map_err(|error| Error::Unknown(error.to_string()))?;
+        creation_response(head, answer).map_err(|error| Error::Unknown(error.to_string()))?;
     Ok(with_ignored(response, &ignored))
 }
 
@@ -93,7 +95,7 @@ fn read_creation_key(head: &RequestHead, body: &Bytes) -> Result<Option<Idempote
 
 /// Answers with the bucket's name, as the executor returned it: for a repeated call, that is the name from
 /// the first.
-fn answer_creation(head: &RequestHead, mut answer: kvdb_core::kv::Answer) -> Result<Response> {
+fn creation_response(head: &RequestHead, mut answer: kvdb_core::kv::Response) -> Result<Response> {
     answer.status = StatusCode::CREATED.as_u16();
     let json = Format::accepted(head.accept()) == Format::Json;
     let id = String::from_utf8_lossy(&answer.body).into_owned();
@@ -101,7 +103,7 @@ fn answer_creation(head: &RequestHead, mut answer: kvdb_core::kv::Answer) -> Res
     if json {
         answer.body = to_json(&BucketCreated { id })?;
     }
-    let mut response = from_answer(answer)?;
+    let mut response = from_call_response(answer)?;
     if json {
         response.headers_mut().insert(http::header::CONTENT_TYPE, JSON);
     }
@@ -156,7 +158,7 @@ fn check_all_known(ignored: &Ignored) -> Result<()> {
 }
 
 /// Returns true if a request to this endpoint makes a bucket strict.
-pub(crate) fn asks_for_strict(endpoint: &str, head: &RequestHead, body: &Bytes) -> bool {
+pub(crate) fn requests_strict(endpoint: &str, head: &RequestHead, body: &Bytes) -> bool {
     matches!(endpoint, "createBucket" | "changePolicy")
         && Fields::parse(head, body).is_ok_and(|fields| fields.flag("strict"))
 }

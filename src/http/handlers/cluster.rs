@@ -77,7 +77,7 @@ pub(crate) async fn transfer_leader(server: &ServerState, body: &mut RequestBody
 
 /// `POST /-/cluster/check`.
 pub(crate) async fn check(server: &ServerState) -> Outcome {
-    server.node.group().raft().mark().await?;
+    server.node.group().raft().scrub_marker().await?;
     applied(server)
 }
 
@@ -88,8 +88,8 @@ pub(crate) async fn snapshot(server: &ServerState) -> Outcome {
 }
 
 /// `POST /-/cluster/renew`: the node that was asked gets a new copy of the data.
-pub(crate) async fn renew(server: &ServerState) -> Outcome {
-    server.node.begin_renewal().await?;
+pub(crate) async fn resync(server: &ServerState) -> Outcome {
+    server.node.begin_resync().await?;
     applied(server)
 }
 

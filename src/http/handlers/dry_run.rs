@@ -167,12 +167,12 @@ mod tests {
     use std::time::Duration;
 
     use kvdb_core::error::{Error, Result};
-    use kvdb_core::kv::Answer;
-    use kvdb_engine::script::{self, RefusedWrites};
+    use kvdb_core::kv::Response;
+    use kvdb_engine::script::{self, RejectedWrites};
 
     use super::*;
 
-    fn reported(result: Result<Answer>) -> serde_json::Value {
+    fn reported(result: Result<Response>) -> serde_json::Value {
         let text = |text: &'static str| Bytes::from_static(text.as_bytes());
         let ran = DryRun {
             lines: Vec::new(),
@@ -183,10 +183,10 @@ mod tests {
             writes: vec![(text("b"), Some(text("9007199254740993"))), (text("c"), None)],
             expiries: vec![(None, false); 2],
             log: vec!["x \"y\"".to_owned()],
-            refused_writes: RefusedWrites {
+            refused_writes: RejectedWrites {
                 count: 1,
                 first: vec!["no".to_owned()],
-                ..RefusedWrites::default()
+                ..RejectedWrites::default()
             },
             cost: script::Cost { fuel: 3, memory_bytes: 5 },
             took: Duration::from_micros(11),
@@ -197,7 +197,7 @@ mod tests {
     #[test]
     fn the_report_has_answer_reads_writes_logs_and_cost() {
         let headers = vec![("content-type".to_owned(), "text/plain".to_owned())];
-        let report_of_success = reported(Ok(Answer { headers, ..Answer::text("hi\n") }));
+        let report_of_success = reported(Ok(Response { headers, ..Response::text("hi\n") }));
         let expected = serde_json::json!({
             "status": 200,
             "headers": {"content-type": "text/plain"},
@@ -223,12 +223,12 @@ mod tests {
             lines: Vec::new(),
             revision: 7,
             jobs: Vec::new(),
-            result: Ok(Answer { body: controls(8 << 20), ..Answer::text("") }),
+            result: Ok(Response { body: controls(8 << 20), ..Response::text("") }),
             reads: (0..50_000).map(key).collect(),
             writes: (0..50_000).map(|i| (key(i), Some(value.clone()))).collect(),
             expiries: vec![(None, false); 50_000],
             log: (0..32).map(|_| "\u{1}".repeat(1 << 10)).collect(),
-            refused_writes: RefusedWrites::default(),
+            refused_writes: RejectedWrites::default(),
             cost: script::Cost { fuel: 3, memory_bytes: 5 },
             took: Duration::from_micros(11),
         };

@@ -31,22 +31,22 @@ pub(crate) fn livez(server: &ServerState, raft: bool) -> Response {
 /// `/readyz`: the node has caught up with the cluster once, and is not shutting down. With `?writes`, the cluster can also
 /// take writes.
 pub(crate) fn readyz(server: &ServerState, writes: bool) -> Response {
-    let refuse = |why: String| respond(StatusCode::SERVICE_UNAVAILABLE, TEXT, why.into());
-    if let Some(why) = server.node.group().damage() {
-        return refuse(format!("the data of this node is damaged: {why}\n"));
+    let reject = |why: String| respond(StatusCode::SERVICE_UNAVAILABLE, TEXT, why.into());
+    if let Some(why) = server.node.group().corruption() {
+        return reject(format!("the data of this node is damaged: {why}\n"));
     }
     if let Some(stall) = server.node.disk_stall() {
-        return refuse(format!(
+        return reject(format!(
             "not ready: the disk of this node has been stalled for {} s\n",
             stall.as_secs()
         ));
     }
     match server.node.check_writes() {
-        Err(why) if writes => refuse(format!("{why}\n")),
+        Err(why) if writes => reject(format!("{why}\n")),
         _ if server.node.group().is_behind() => {
-            refuse("not ready: this node is behind the leader, so its reads fail\n".to_owned())
+            reject("not ready: this node is behind the leader, so its reads fail\n".to_owned())
         }
-        _ if !server.node.is_ready() => refuse("not ready\n".to_owned()),
+        _ if !server.node.is_ready() => reject("not ready\n".to_owned()),
         _ => text("ok\n"),
     }
 }
@@ -60,7 +60,7 @@ pub(crate) fn render_metrics(server: &ServerState) -> Response {
     metrics::observe_node(&NodeFigures {
         is_leader: status.leader == Some(status.node_id),
         is_ready: server.node.is_ready(),
-        is_damaged: server.node.group().damage().is_some()
+        is_damaged: server.node.group().corruption().is_some()
             || server.node.data_state() == Some(DataState::Unclear),
         term: status.term,
         last_log_index: status.last_log_index,

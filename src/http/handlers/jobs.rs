@@ -15,7 +15,7 @@ use kvdb_core::api::time::show;
 use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::jobs::{self, Change, JobId, Scheduler, references};
 use kvdb_core::kv::limits::LIST_LIMIT_DEFAULT;
-use kvdb_core::kv::{Cause, Operation, Transaction, secrets};
+use kvdb_core::kv::{Operation, TraceContext, Transaction, secrets};
 use kvdb_engine::eval::BucketRequest;
 
 use super::cluster::parse_json;
@@ -122,7 +122,7 @@ pub(crate) async fn change(
 }
 
 /// Tells the two forms apart first, so that an error names the field.
-fn parse_job(id: JobId, body: &Bytes, cause: Cause) -> Result<Change> {
+fn parse_job(id: JobId, body: &Bytes, cause: TraceContext) -> Result<Change> {
     match parse_json::<serde_json::Map<String, Json>>(body, JOB_EXAMPLE)?.contains_key("job") {
         true => Ok(Change::Restore(id, parse_json(body, r#"{"id":…,"state":…,"job":{…}}"#)?)),
         false => {

@@ -29,7 +29,7 @@ pub(crate) async fn get(server: &ServerState, head: &RequestHead) -> Outcome {
         |txn: &mut Transaction| check_read(txn, head, key).and_then(|()| txn.get(key)).is_ok();
     let read = server.node.group().read_rows_with(bucket, consistency, rehearse);
     let (response, age) = match read.await {
-        Ok((txn, age)) => (answer_key(server, txn, head, key), age),
+        Ok((txn, age)) => (key_response(server, txn, head, key), age),
         Err(error) => {
             let age = consistency.stale.then(|| server.node.group().state_age());
             return with_age(server, head, Err(error.into()), age);
@@ -38,7 +38,7 @@ pub(crate) async fn get(server: &ServerState, head: &RequestHead) -> Outcome {
     with_age(server, head, response.await, age)
 }
 
-fn answer_key(
+fn key_response(
     server: &ServerState,
     mut txn: Transaction,
     head: &RequestHead,
@@ -50,7 +50,7 @@ fn answer_key(
         let at_revision = |error| Failure::at(revision, error);
         let missing = || Error::not_found(Missing::Key, key.bytes().escape_ascii().to_string());
         let record = read.map_err(at_revision)?.await.and_then(|found| found.ok_or_else(missing));
-        let mut response = record.and_then(answer_value).map_err(at_revision)?;
+        let mut response = record.and_then(value_response).map_err(at_revision)?;
         response::set_revision(response.headers_mut(), revision);
         Ok(response)
     }
@@ -60,7 +60,7 @@ fn check_read(txn: &mut Transaction, head: &RequestHead, key: &Key) -> Result<()
     grant(txn, &head.credential()?)?.check(Permission::Read, key.bytes())
 }
 
-fn answer_value(record: Record) -> Result<Response> {
+fn value_response(record: Record) -> Result<Response> {
     let (tag, expires_at) = (etag(record.version)?, record.expires_at);
     let stored = record.content_type.and_then(|text| HeaderValue::from_str(&text).ok());
     let mut response = respond(StatusCode::OK, stored.unwrap_or(TEXT), record.value);
@@ -237,7 +237,7 @@ mod tests {
             let content_type = content_type.map(str::to_owned);
             let value = Bytes::from_static(value);
             let record = Record { version: 7, expires_at: None, content_type, value };
-            let response = answer_value(record).unwrap();
+            let response = value_response(record).unwrap();
             assert_eq!(response.headers()["etag"], "\"7\"");
             response.headers()["content-type"].to_str().unwrap().to_owned()
         };

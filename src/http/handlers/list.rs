@@ -49,7 +49,7 @@ pub(crate) async fn list(server: &ServerState, head: &RequestHead) -> Outcome {
     let bucket = head.bucket()?;
     let (query, consistency) = (ListQuery::parse(head)?, parse_consistency(&head.query)?);
     let (outcome, age) = match server.node.group().read_with(bucket, consistency).await {
-        Ok((txn, age)) => (answer_list(server, head, txn, query).await, age),
+        Ok((txn, age)) => (list_response(server, head, txn, query).await, age),
         Err(error) => {
             (Err(error.into()), consistency.stale.then(|| server.node.group().state_age()))
         }
@@ -58,7 +58,7 @@ pub(crate) async fn list(server: &ServerState, head: &RequestHead) -> Outcome {
 }
 
 /// Answers from a view: the headers, and the first part of the body or all of it.
-async fn answer_list(
+async fn list_response(
     server: &ServerState,
     head: &RequestHead,
     txn: Transaction,

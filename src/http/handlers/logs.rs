@@ -109,7 +109,7 @@ async fn gather(
     let is_wanted = filter(head)?;
     let mut page = own_page(server, head, (source, bucket), &cursor);
     for response in
-        server.node.group().ask_others(&peer_request(head, own_path(head, &cursor))).await
+        server.node.group().request_others(&peer_request(head, own_path(head, &cursor))).await
     {
         match response.map(|response| serde_json::from_slice::<Page>(response.body())) {
             Ok(Ok(other)) => {

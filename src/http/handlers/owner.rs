@@ -9,8 +9,8 @@ use kvdb_core::error::{Failure, Result};
 use kvdb_core::kv::{Transaction, grant};
 use kvdb_replica::peer::Forwarded;
 
-use crate::request::cause::set_id;
 use crate::request::head::RequestHead;
+use crate::request::trace_context::set_id;
 use crate::response::{self, Outcome};
 use crate::server::state::ServerState;
 

@@ -5,7 +5,7 @@ use http::HeaderValue;
 use kvdb_core::api::Applied;
 use kvdb_core::api::paths::IDEMPOTENCY_KEY;
 use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::{Answer, DeletePrefix, Deleted, Operation};
+use kvdb_core::kv::{DeletePrefix, Deleted, Operation, Response};
 
 use crate::request::head::RequestHead;
 use crate::response::{CURSOR, JSON, Outcome, from_result, to_json, with_applied};
@@ -45,7 +45,7 @@ pub(crate) async fn delete(server: &ServerState, head: &RequestHead) -> Outcome 
     };
     let cursor = step.cursor.as_ref().and_then(|cursor| HeaderValue::from_str(cursor).ok());
     let body = to_json(&Deleted { deleted, dry_run, cursor: step.cursor })?;
-    let mut response = from_result(Ok(Answer { body, ..answer }))?;
+    let mut response = from_result(Ok(Response { body, ..answer }))?;
     response.headers_mut().insert(http::header::CONTENT_TYPE, JSON);
     response.headers_mut().extend(cursor.map(|cursor| (CURSOR, cursor)));
     Ok(with_applied(response, if dry_run { Applied::No } else { Applied::Yes }))

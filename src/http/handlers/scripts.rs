@@ -201,7 +201,7 @@ pub(crate) async fn read_failures(server: &ServerState, head: &RequestHead) -> O
         Ok(text(""))
     };
     read_as_owner(server, head, read).await?;
-    let answers = server.node.group().ask_others(&metrics_request(head)).await;
+    let answers = server.node.group().request_others(&metrics_request(head)).await;
     let mut is_whole = true;
     for answer in answers {
         match answer.map(|answer| serde_json::from_slice::<NodeFailures>(answer.body())) {

@@ -3,7 +3,7 @@
 use kvdb_core::api::{NewToken, TokenMinted};
 use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::limits::TOKEN_TTL_DEFAULT;
-use kvdb_core::kv::{Answer, Operation, TokenRequest, parse_permissions};
+use kvdb_core::kv::{Operation, Response, TokenRequest, parse_permissions};
 
 use crate::request::body::RequestBody;
 use crate::request::fields::Fields;
@@ -41,7 +41,7 @@ fn parse_request(fields: &Fields) -> Result<TokenRequest> {
 }
 
 /// Formats a new token as the hosted service does: as a form, or as JSON if the client accepts that.
-pub(super) fn format_token(head: &RequestHead, mut answer: Answer) -> Result<Answer> {
+pub(super) fn format_token(head: &RequestHead, mut answer: Response) -> Result<Response> {
     let token = String::from_utf8_lossy(&answer.body).into_owned();
     let (media, body) = match Format::accepted(head.accept()) {
         Format::Json => ("application/json", to_json(&TokenMinted { access_token: token })?),
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn a_token_is_answered_as_a_form_or_as_json() {
-        let said = |accept| format_token(&head(accept), Answer::text("a.b")).unwrap().body;
+        let said = |accept| format_token(&head(accept), Response::text("a.b")).unwrap().body;
         assert_eq!(said(""), "access_token=a.b");
         assert_eq!(said("application/json"), r#"{"access_token":"a.b"}"#);
     }

@@ -54,7 +54,7 @@ async fn gather(server: &ServerState, head: &RequestHead, rows: Vec<UsageRow>) -
     let mut usage = Usage { rows, nodes: vec![server.node.id()], partial: false };
     if head.origin.hops == 0 {
         for response in
-            server.node.group().ask_others(&peer_request(head, format!("{}?", head.path))).await
+            server.node.group().request_others(&peer_request(head, format!("{}?", head.path))).await
         {
             match response.map(|response| serde_json::from_slice::<Usage>(response.body())) {
                 Ok(Ok(other)) => {

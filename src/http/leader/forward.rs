@@ -13,9 +13,9 @@ use kvdb_replica::metrics;
 use kvdb_replica::peer::Forwarded;
 
 use super::redirect::{issue_ticket, location};
-use crate::request::cause::set_id;
 use crate::request::head::{FORWARDED_HOST, NO_ACCEPT, OF_CLIENT, RequestHead, is_internal};
 use crate::request::ticket::check_hops;
+use crate::request::trace_context::set_id;
 use crate::response::{APPLIED, Outcome, ROUTE, with_applied};
 use crate::server::state::ServerState;
 

@@ -10,15 +10,15 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Version, request};
 use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::{BucketName, Cause, Credential, Key, Role, ScriptName};
+use kvdb_core::kv::{BucketName, Credential, Key, Role, ScriptName, TraceContext};
 use kvdb_node::executor::Trace;
 use smol_str::SmolStr;
 
-use super::cause::{self, REQUEST_ID};
 use super::path::PathArgs;
 use super::query::Query;
 use super::site::Site;
 use super::ticket::{Ticket, split_ticket};
+use super::trace_context::{self, REQUEST_ID};
 use super::websocket::Handshake;
 use crate::server::slots::Slot;
 
@@ -73,7 +73,7 @@ pub(crate) struct RequestHead {
     /// The caller that a ticket stands for, once the ticket was redeemed.
     pub(crate) principal: OnceLock<Credential>,
     /// Its ID, and the W3C trace that it belongs to.
-    pub(crate) cause: Cause,
+    pub(crate) cause: TraceContext,
     /// The roles that its endpoint accepts.
     pub(crate) roles: &'static [Role],
     /// Times its stages, if the client or the access log wants them.
@@ -96,7 +96,7 @@ impl RequestHead {
         let (raw_query, ticket) = split_ticket(parts.uri.query());
         RequestHead {
             websocket: Handshake::take(&mut parts),
-            cause: cause::take(&mut parts.headers, origin.hops > 0),
+            cause: trace_context::take(&mut parts.headers, origin.hops > 0),
             roles: &[],
             trace: None,
             passed_on: OnceLock::new(),

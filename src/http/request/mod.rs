@@ -1,7 +1,6 @@
 //! Parses requests: head, path, query, body and credentials.
 
 pub(super) mod body;
-pub(super) mod cause;
 pub(super) mod chunks;
 pub(super) mod encoding;
 pub(super) mod fields;
@@ -13,4 +12,5 @@ pub(super) mod query;
 pub(super) mod site;
 pub(super) mod text;
 pub(super) mod ticket;
+pub(super) mod trace_context;
 pub(super) mod websocket;

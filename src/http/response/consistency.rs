@@ -43,7 +43,7 @@ pub(crate) fn with_age(
 ) -> Outcome {
     let Some(age) = age else { return outcome };
     let mut response = outcome.unwrap_or_else(|failure| {
-        server.node.stop_if_damaged(&failure.error);
+        server.node.stop_if_corrupt(&failure.error);
         // Also for a script: one that reads stale data is read-only, so nothing was applied.
         let applied = ErrorCode::of(&failure.error).applied();
         with_applied(error_response(head, &failure), applied)

@@ -17,7 +17,7 @@ const RETRY_SECONDS: HeaderValue = HeaderValue::from_static("1");
 pub(crate) fn large_head_response(head: &RequestHead) -> Response {
     let limit = "a request's head (path, query and headers)";
     let error = Error::TooLarge { limit, max: HEAD_BYTES_MAX as u64 };
-    let mut response = answer_error(head, &error, ErrorCode::TooLarge);
+    let mut response = plain_error_response(head, &error, ErrorCode::TooLarge);
     *response.status_mut() = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
     response
 }
@@ -28,7 +28,7 @@ pub(crate) fn unknown_encoding_response(head: &RequestHead) -> Response {
     let error = Error::invalid(format!(
         "the Content-Encoding `{name}` is not supported: send gzip, or the body as it is"
     ));
-    let mut response = answer_error(head, &error, ErrorCode::Invalid);
+    let mut response = plain_error_response(head, &error, ErrorCode::Invalid);
     *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
     response.headers_mut().insert(ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
     with_applied(response, Applied::No)
@@ -37,7 +37,7 @@ pub(crate) fn unknown_encoding_response(head: &RequestHead) -> Response {
 /// Answers with an error: one line of text, or JSON if the request asks for it.
 pub(crate) fn error_response(head: &RequestHead, failure: &Failure) -> Response {
     let code = ErrorCode::of(&failure.error);
-    let mut response = answer_error(head, &failure.error, code);
+    let mut response = plain_error_response(head, &failure.error, code);
     let headers = response.headers_mut();
     if let Some(revision) = failure.revision {
         set_revision(headers, revision);
@@ -80,7 +80,7 @@ pub(crate) fn describe_error(error: &Error, code: ErrorCode) -> ErrorDetail {
     ErrorDetail { code: code.as_str().to_owned(), message, retryable, applied, traceback, reason }
 }
 
-fn answer_error(head: &RequestHead, error: &Error, code: ErrorCode) -> Response {
+fn plain_error_response(head: &RequestHead, error: &Error, code: ErrorCode) -> Response {
     let error = describe_error(error, code);
     if !wants_json(head) {
         let ErrorDetail { message, traceback, .. } = error;

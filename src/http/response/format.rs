@@ -91,10 +91,10 @@ pub(crate) fn format_rows<T: Serialize>(
 pub(crate) fn accepts(accept: &str, wanted: &str) -> bool {
     accept.split(',').any(|range| {
         let mut parts = range.split(';').map(str::trim);
-        let is_refusal =
+        let is_rejection =
             |part: &str| part.strip_prefix("q=").is_some_and(|q| q.parse() == Ok(0.0_f32));
         parts.next().is_some_and(|media| media.eq_ignore_ascii_case(wanted))
-            && !parts.any(is_refusal)
+            && !parts.any(is_rejection)
     })
 }
 

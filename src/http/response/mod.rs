@@ -16,7 +16,7 @@ use http::header::{
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use kvdb_core::api::{Applied, paths};
 use kvdb_core::error::{Error, Failure, Result};
-use kvdb_core::kv::{Answer, REFUSED_WRITES, WARNING};
+use kvdb_core::kv::{self, REFUSED_WRITES, WARNING};
 use kvdb_engine::eval::CallResult;
 use serde::Serialize;
 
@@ -177,12 +177,12 @@ pub(crate) fn etag(version: u64) -> Result<HeaderValue> {
 
 /// Makes a response of the executor's result. If that fails, the request may have been applied all the same.
 pub(crate) fn from_result(result: CallResult) -> Outcome {
-    from_answer(result?).map_err(|error| Error::Unknown(error.to_string()).into())
+    from_call_response(result?).map_err(|error| Error::Unknown(error.to_string()).into())
 }
 
 /// Makes a response of the executor's answer. An answer with an error status was not applied, unless the
 /// script committed its writes before.
-pub(crate) fn from_answer(answer: Answer) -> Result<Response> {
+pub(crate) fn from_call_response(answer: kv::Response) -> Result<Response> {
     let status = StatusCode::from_u16(answer.status)
         .map_err(|_| Error::Internal(format!("status {}", answer.status)))?;
     // These statuses have no body. HTTP/2 would send one all the same, and so would HTTP/1.1 with 205.
@@ -258,7 +258,9 @@ mod tests {
     #[test]
     fn a_failed_answer_is_applied_only_if_the_script_committed() {
         let applied = |status, committed| {
-            let response = from_answer(Answer { status, committed, ..Answer::default() }).unwrap();
+            let response =
+                from_call_response(kv::Response { status, committed, ..kv::Response::default() })
+                    .unwrap();
             response.headers()["x-kvdb-applied"].to_str().unwrap().to_owned()
         };
         assert_eq!(applied(200, false), "yes");
@@ -290,8 +292,8 @@ mod tests {
     #[tokio::test]
     async fn some_statuses_have_no_body() {
         for (status, length) in [(200, 1), (204, 0), (205, 0), (304, 0), (404, 1)] {
-            let answer = Answer { status, ..Answer::text("x") };
-            let body = from_answer(answer).unwrap().into_body();
+            let answer = kv::Response { status, ..kv::Response::text("x") };
+            let body = from_call_response(answer).unwrap().into_body();
             assert_eq!(axum::body::to_bytes(body, 9).await.unwrap().len(), length, "{status}");
         }
     }
@@ -299,7 +301,7 @@ mod tests {
     #[test]
     fn a_script_cannot_set_headers_of_the_node() {
         let header = |name: &str, value: &str| (name.to_owned(), value.to_owned());
-        let answer = Answer {
+        let answer = kv::Response {
             status: 200,
             headers: vec![
                 header("content-type", "text/html"),
@@ -310,9 +312,9 @@ mod tests {
             ],
             version: Some(9),
             revision: 12,
-            ..Answer::default()
+            ..kv::Response::default()
         };
-        let mut response = from_answer(answer).unwrap();
+        let mut response = from_call_response(answer).unwrap();
         add_common_headers(response.headers_mut());
         let shown = |name: &str| response.headers().get(name).map(|v| v.to_str().unwrap());
         assert_eq!(shown("content-type"), Some("text/html; charset=utf-8"));

@@ -171,7 +171,7 @@ async fn serve_within<A, F>(
     let mut in_reserve = VecDeque::new();
     // Connections begin to end when this is dropped.
     let open = watch::Sender::new(());
-    let upkeep = tokio::spawn(metrics::upkeep());
+    let upkeep = tokio::spawn(metrics::maintain());
     let mut admit = |(stream, peer)| {
         let (builder, tls, answer) = (builder.clone(), tls.clone(), answer.clone());
         let full = match slots.open() {
@@ -188,7 +188,7 @@ async fn serve_within<A, F>(
         let Ok(slot) = reserve.open() else { return };
         let answer = move |request, origin| match is_monitoring(&request) {
             true => answer(request, origin).map(with_close).boxed(),
-            false => refuse(request, origin, full.clone()).boxed(),
+            false => reject(request, origin, full.clone()).boxed(),
         };
         let served =
             Connection { builder, tls, answer, peer, limits, slot }.run(stream, open.subscribe());
@@ -231,13 +231,13 @@ fn is_monitoring(request: &http::Request<Body>) -> bool {
 }
 
 /// The answer to a request without TLS, if the node takes none.
-async fn refuse_plain(request: http::Request<Body>, origin: Origin) -> Response {
+async fn reject_plain(request: http::Request<Body>, origin: Origin) -> Response {
     let text = "this port speaks only TLS: write https:// instead of http://";
-    refuse(request, origin, Error::invalid(text)).await
+    reject(request, origin, Error::invalid(text)).await
 }
 
 /// Answers the only request of a connection with an error.
-async fn refuse(request: http::Request<Body>, origin: Origin, error: Error) -> Response {
+async fn reject(request: http::Request<Body>, origin: Origin, error: Error) -> Response {
     let (parts, body) = request.into_parts();
     reject_and_close(&RequestHead::new(parts, origin), body, error).await
 }
@@ -353,7 +353,7 @@ where
                 return self.serve(stream, open, forever, Some(held)).await;
             }
             let Connection { builder, tls, peer, limits, slot, .. } = self;
-            let refusal = Connection { builder, tls, answer: refuse_plain, peer, limits, slot };
+            let refusal = Connection { builder, tls, answer: reject_plain, peer, limits, slot };
             return refusal.serve(stream, open, forever, None).await;
         }
         let shaken = before_end(&mut open, keys.accept(stream, HANDSHAKE_TIME)).await;

@@ -6,8 +6,8 @@ use super::*;
 use crate::server::admission::{Admission, HeldBytes};
 
 /// An edge that admits this many lists, and this many bytes of bodies and answers.
-async fn edge(lists: usize, body_bytes: usize) -> Edge {
-    let mut edge = Edge::start(Options::default()).await;
+async fn http_layer(lists: usize, body_bytes: usize) -> HttpLayer {
+    let mut edge = HttpLayer::start(Options::default()).await;
     edge.bucket("id=b&secret_key=s").await;
     Arc::get_mut(&mut edge.service.0).unwrap().admission =
         Arc::new(Admission::new(lists, body_bytes).with_watches(1, 1));
@@ -15,54 +15,54 @@ async fn edge(lists: usize, body_bytes: usize) -> Edge {
 }
 
 /// Returns true if the bucket has hardly any bytes left.
-fn is_full(edge: &Edge) -> bool {
+fn is_full(edge: &HttpLayer) -> bool {
     let mut held = HeldBytes::of(Some(&BucketName::parse("b").unwrap()));
     edge.service.0.admission.add_body_bytes(&mut held, 100_000).is_err()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn strangers_are_refused_before_they_wait_for_anything() {
-    let edge = edge(0, 1 << 20).await;
+    let edge = http_layer(0, 1 << 20).await;
     for path in ["", "tokens/", "scripts/", "scripts/s?source", "?watch&since=9999999"] {
         for (key, status) in [("", 403), ("wrong", 401)] {
             let sign = if path.contains('?') { '&' } else { '?' };
             let key = if key.is_empty() { String::new() } else { format!("{sign}key={key}") };
-            let refused = edge.ask(&format!("GET /b/{path}{key}")).await;
+            let refused = edge.request(&format!("GET /b/{path}{key}")).await;
             assert_eq!(refused.status, status, "{path}{key}: {}", refused.body);
             assert!(!refused.header("x-kvdb-revision").is_empty(), "{path}");
         }
     }
     for path in ["", "tokens/"] {
-        let waited = edge.ask(&format!("GET /b/{path}?key=s")).await;
+        let waited = edge.request(&format!("GET /b/{path}?key=s")).await;
         assert_eq!(waited.status, 503, "{path}: no list is admitted");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_that_waits_for_a_revision_takes_no_place() {
-    let edge = edge(1, 1 << 20).await;
+    let edge = http_layer(1, 1 << 20).await;
     tokio::select! {
         biased;
-        early = edge.ask("GET /b/?min_revision=99999999999") => panic!("{}", early.brief()),
-        list = edge.ask("GET /b/?key=s") => assert_eq!(list.brief(), "200 "),
+        early = edge.request("GET /b/?min_revision=99999999999") => panic!("{}", early.brief()),
+        list = edge.request("GET /b/?key=s") => assert_eq!(list.brief(), "200 "),
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_bucket_cannot_take_all_places() {
-    let edge = edge(4, 1 << 20).await;
+    let edge = http_layer(4, 1 << 20).await;
     edge.bucket("id=c").await;
     let b = edge.node.group().read(&BucketName::parse("b").unwrap()).await.unwrap().bucket();
     let permit = edge.service.0.admission.admit_list(b).await.unwrap();
-    let (own, other) = tokio::join!(edge.ask("GET /b/?key=s"), edge.ask("GET /c/"));
+    let (own, other) = tokio::join!(edge.request("GET /b/?key=s"), edge.request("GET /c/"));
     assert_eq!((own.status, other.brief().as_str()), (503, "200 "));
     drop(permit);
-    assert_eq!(edge.ask("GET /b/?key=s").await.status, 200);
+    assert_eq!(edge.request("GET /b/?key=s").await.status, 200);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn large_answers_are_counted_until_they_are_sent() {
-    let edge = edge(1, 250_000).await;
+    let edge = http_layer(1, 250_000).await;
     let source = "kvdb.print(string.rep('x', 200000))";
     assert_eq!(edge.send("PUT /b/scripts/s?key=s", &[], source).await.status, 200);
     assert_eq!(edge.send("PUT /b/scripts/r?readonly&key=s", &[], source).await.status, 200);
@@ -72,7 +72,7 @@ async fn large_answers_are_counted_until_they_are_sent() {
         ("POST /b/scripts/?dry_run&key=s", "kvdb.print(string.rep('\\1', 200000))"),
     ] {
         assert!(!is_full(&edge), "{line}");
-        let response = edge.answer(line, &[], body).await;
+        let response = edge.respond(line, &[], body).await;
         assert_eq!(response.status(), 200, "{line}");
         assert!(is_full(&edge), "{line}");
         let body = to_bytes(response.into_body(), 1 << 20).await.unwrap();
@@ -84,7 +84,7 @@ async fn large_answers_are_counted_until_they_are_sent() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_downloads_of_any_kind_stop_neither_other_buckets_nor_small_requests() {
-    let (edge, large) = (edge(1, 2 << 20).await, "x".repeat(100_000));
+    let (edge, large) = (http_layer(1, 2 << 20).await, "x".repeat(100_000));
     edge.bucket("id=c").await;
     let source = "kvdb.print((kvdb.get('k')))";
     edge.push(serde_json::json!({}), source).await;
@@ -94,7 +94,7 @@ async fn slow_downloads_of_any_kind_stop_neither_other_buckets_nor_small_request
     for line in ["GET /b/k", "GET /b/scripts/r", "POST /b/scripts/s", "GET /~b/", "POST /~b/"] {
         let mut unread = Vec::new();
         for _ in 0..40 {
-            unread.push(edge.answer(line, &[apps::OWNER], "").await);
+            unread.push(edge.respond(line, &[apps::OWNER], "").await);
         }
         let count = |status: u16| unread.iter().filter(|own| own.status() == status).count();
         assert!(

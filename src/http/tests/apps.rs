@@ -6,11 +6,12 @@ use super::*;
 
 pub(super) const OWNER: (&str, &str) = ("authorization", "Bearer s");
 
-impl Edge {
+impl HttpLayer {
     /// Starts a node with the private bucket `b`.
     pub(super) async fn private(environment: Environment) -> Self {
         let edge =
-            Edge::start_with(tempfile::tempdir().unwrap(), Options::default(), environment).await;
+            HttpLayer::start_with(tempfile::tempdir().unwrap(), Options::default(), environment)
+                .await;
         edge.bucket("id=b&secret_key=s&write_key=s&read_key=r").await;
         edge
     }
@@ -32,7 +33,7 @@ impl Edge {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_browser_never_combines_two_versions_of_a_file() {
-    let edge = Edge::private(Environment::default()).await;
+    let edge = HttpLayer::private(Environment::default()).await;
     let get = async |headers: &[_]| edge.send("GET /~b/a.txt", headers, "").await;
     edge.push(json!({"headers": {"/a.txt": {"x-note": "1"}}}), "").await;
     let before = get(&[]).await;
@@ -57,14 +58,14 @@ async fn a_browser_never_combines_two_versions_of_a_file() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_has_the_headers_of_its_script_but_its_own_type() {
-    let edge = Edge::private(Environment::default()).await;
+    let edge = HttpLayer::private(Environment::default()).await;
     for stream in ["kvdb.watch('a')", "kvdb.live()"] {
         edge.push(
             json!({}),
             &format!("kvdb.header.link = '</help>' kvdb.header.etag = 'x' {stream}"),
         )
         .await;
-        let response = edge.answer("GET /~b/", &[("accept", "text/event-stream")], "").await;
+        let response = edge.respond("GET /~b/", &[("accept", "text/event-stream")], "").await;
         let headers = ["link", "etag", "content-type"]
             .map(|name| response.headers().get(name).map(|value| value.to_str().unwrap()));
         assert_eq!(headers, [Some("</help>"), None, Some("text/event-stream; charset=utf-8")]);
@@ -73,7 +74,7 @@ async fn a_stream_has_the_headers_of_its_script_but_its_own_type() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn programs_of_0_3_get_the_raw_path_and_keep_their_cron_steps() {
-    let edge = Edge::private(Environment::default()).await;
+    let edge = HttpLayer::private(Environment::default()).await;
     let scripts = json!({"tick": {"source": ""}, "api": {"source":
         "kvdb.schedule('tick', nil, {id = 't', cron = '0 */48 * * *'}) kvdb.print(kvdb.req.path, ' ', kvdb.req.raw_path)"}});
     let config = json!({"main": "api", "jobs": {"j": {"script": "tick", "cron": "*/90 * * * *"}}});
@@ -82,13 +83,16 @@ async fn programs_of_0_3_get_the_raw_path_and_keep_their_cron_steps() {
         &json!({"config": config, "scripts": scripts, "files": {}}).to_string(),
     )
     .await;
-    assert_eq!(edge.ask("POST /~b/%7Ekim/%c3%a9").await.brief(), "200 /~kim/%C3%A9 /%7Ekim/%c3%a9");
+    assert_eq!(
+        edge.request("POST /~b/%7Ekim/%c3%a9").await.brief(),
+        "200 /~kim/%C3%A9 /%7Ekim/%c3%a9"
+    );
     assert!(edge.as_owner("GET /-/buckets/b/logs", "").await.body.contains("the step 48"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_presigned_url_has_the_token_of_temporary_credentials() {
-    let edge = Edge::private(Environment::default()).await;
+    let edge = HttpLayer::private(Environment::default()).await;
     edge.as_owner("PUT /-/buckets/b/secrets/S", "made-up").await;
     let store = json!({"url": "http://127.0.0.1:1/b", "headers": {"X-Amz-Security-Token": "a+b"}, "s3": {"region": "r", "access_key": "a", "secret_key": "${S}"}});
     edge.push(
@@ -96,13 +100,13 @@ async fn a_presigned_url_has_the_token_of_temporary_credentials() {
         "kvdb.print(kvdb.presign('store', {key = 'k'}))",
     )
     .await;
-    let url = edge.ask("GET /~b/").await.body;
+    let url = edge.request("GET /~b/").await.body;
     assert!(url.contains("&X-Amz-Security-Token=a%2Bb&X-Amz-SignedHeaders"), "{url}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_of_keys_warns_of_old_values_that_still_work() {
-    let edge = Edge::private(Environment::default()).await;
+    let edge = HttpLayer::private(Environment::default()).await;
     assert_eq!(
         edge.send("POST /-/buckets/b/rotate", &[OWNER, FORM], "replace=read&with=n&overlap=600")
             .await
@@ -125,7 +129,7 @@ async fn a_change_of_keys_warns_of_old_values_that_still_work() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_token_with_a_role_can_keep_its_scope() {
-    let edge = Edge::private(Environment::default()).await;
+    let edge = HttpLayer::private(Environment::default()).await;
     let created = edge
         .send(
             "POST /-/buckets/b/tokens",
@@ -136,9 +140,12 @@ async fn a_token_with_a_role_can_keep_its_scope() {
     let created: Value = serde_json::from_str(&created.body).unwrap();
     edge.as_owner("PUT /b/scripts/s", "kvdb.scope.permissions = kvdb.scope.permissions").await;
     assert_eq!(
-        edge.ask(&format!("POST /b/scripts/s?key={}", created["access_token"].as_str().unwrap()))
-            .await
-            .brief(),
+        edge.request(&format!(
+            "POST /b/scripts/s?key={}",
+            created["access_token"].as_str().unwrap()
+        ))
+        .await
+        .brief(),
         "200 "
     );
 }

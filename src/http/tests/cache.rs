@@ -16,9 +16,9 @@ fn shown(reply: &Reply) -> String {
     )
 }
 
-impl Edge {
+impl HttpLayer {
     async fn page(&self) -> String {
-        shown(&self.ask("GET /~b/page").await)
+        shown(&self.request("GET /~b/page").await)
     }
 
     async fn push_cached(&self, source: &str) {
@@ -28,7 +28,7 @@ impl Edge {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_response_stays_until_something_that_it_has_read_changes() {
-    let edge = Edge::private(Environment::default()).await;
+    let edge = HttpLayer::private(Environment::default()).await;
     edge.as_owner("PUT /b/scripts/module", "return 'm'").await;
     edge.as_owner("PUT /-/buckets/b/secrets/S", "secret").await;
     edge.push_cached("kvdb.print(require('module'), #kvdb.secret('S'), kvdb.get('k') or '-', unpack((kvdb.list('p', {limit = 2}))))").await;
@@ -49,14 +49,15 @@ async fn a_response_stays_until_something_that_it_has_read_changes() {
         ("PUT /-/buckets/b/secrets/S", "another", "n7vp1p3 miss"),
         ("PUT /b/scripts/api", "kvdb.print('new')", "new miss"),
     ] {
-        let (written, read) = (edge.as_owner(write, body).await, edge.ask("GET /~b/page").await);
+        let (written, read) =
+            (edge.as_owner(write, body).await, edge.request("GET /~b/page").await);
         assert_eq!(
             (&*shown(&read), read.header("x-kvdb-revision")),
             (expected, written.header("x-kvdb-revision")),
             "{write}"
         );
     }
-    assert_eq!(shown(&edge.ask("GET /~b/pages").await), "new uncached");
+    assert_eq!(shown(&edge.request("GET /~b/pages").await), "new uncached");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -84,7 +85,7 @@ async fn callers_that_differ_in_one_input_share_no_response() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_log_says_once_what_a_handler_lacks_or_why_it_is_not_cached() {
-    let edge = Edge::private(Environment::default()).await;
+    let edge = HttpLayer::private(Environment::default()).await;
     for (source, outcome, warning) in [
         (
             "assert(not (kvdb.req.headers.accept or kvdb.var.remote_addr))",
@@ -112,7 +113,7 @@ async fn the_log_says_once_what_a_handler_lacks_or_why_it_is_not_cached() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn repeated_reads_count_once_and_the_longest_scan_is_validated() {
-    let edge = Edge::private(Environment::default()).await;
+    let edge = HttpLayer::private(Environment::default()).await;
     for key in 1..=4 {
         edge.as_owner(&format!("PUT /b/p{key}"), "").await;
     }
@@ -152,7 +153,7 @@ impl ClockSource for Paused {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_response_ends_in_the_millisecond_in_which_a_new_run_would_differ() {
     let time = Paused(Arc::default());
-    let edge = Edge::private(Environment {
+    let edge = HttpLayer::private(Environment {
         clock: Arc::new(ClockAndRandom::new(Clock::new(time.clone()))),
         ..Environment::default()
     })

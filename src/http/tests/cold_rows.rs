@@ -25,9 +25,11 @@ async fn each_kind_of_request_takes_effect_once_and_a_batch_keeps_its_order() {
         FETCHES.fetch_add(1, Ordering::Relaxed);
         async { Default::default() }.boxed()
     };
-    let edge =
-        Edge::private(Environment { fetcher: Some(Arc::new(fetcher)), ..Environment::default() })
-            .await;
+    let edge = HttpLayer::private(Environment {
+        fetcher: Some(Arc::new(fetcher)),
+        ..Environment::default()
+    })
+    .await;
     edge.push(
         json!({"endpoints": {"p": {"url": "http://127.0.0.1:1"}}}),
         &format!("kvdb.fetch('p', {{}}) {READ} {COUNT}"),

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::*;
 
-impl Edge {
+impl HttpLayer {
     async fn coordinate(&self, path: &str, key: &str, body: &str) -> (u16, Value) {
         let headers = [("authorization", "Bearer s"), ("idempotency-key", key)];
         let reply = self
@@ -20,7 +20,7 @@ impl Edge {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_release_wakes_the_next_in_line_and_those_who_follow_the_holder() {
-    let edge = Edge::private(Environment::default()).await;
+    let edge = HttpLayer::private(Environment::default()).await;
     let first = edge.coordinate("locks/n/acquire?ttl=999", "", "one").await.1["token"].clone();
     for path in ["locks/n/acquire", "locks/n/acquire?wait=0.01"] {
         assert_eq!((edge.coordinate(path, "", "").await.0, edge.places().await), (409, 1));
@@ -42,12 +42,12 @@ async fn a_release_wakes_the_next_in_line_and_those_who_follow_the_holder() {
         serde_json::from_str::<Value>(&holder.body).unwrap(),
         json!({"token": second["token"], "value": "two"})
     );
-    assert_eq!(edge.ask("GET /-/buckets/b/locks/n").await.status, 403);
+    assert_eq!(edge.request("GET /-/buckets/b/locks/n").await.status, 403);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_expiry_grants_the_lock_and_a_replay_does_not_grant_a_lost_one() {
-    let edge = Edge::private(Environment::default()).await;
+    let edge = HttpLayer::private(Environment::default()).await;
     let expired = || edge.coordinate("locks/n/acquire?ttl=1&wait=60", "first", "");
     assert_eq!(expired().await.1["held"], true);
     let next = || edge.coordinate("locks/n/acquire?ttl=999&wait=60", "next", "");
@@ -58,7 +58,7 @@ async fn an_expiry_grants_the_lock_and_a_replay_does_not_grant_a_lost_one() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_waiting_take_gets_one_job_and_its_retry_the_same() {
-    let edge = Edge::private(Environment::default()).await;
+    let edge = HttpLayer::private(Environment::default()).await;
     assert_eq!(edge.coordinate("queues/n/take?wait=0.01", "", "").await.0, 204);
     let take = |key| edge.coordinate("queues/n/take?wait=60", key, "");
     let (a, b, _) = tokio::join!(take("a"), take("b"), async {
@@ -72,9 +72,9 @@ async fn each_waiting_take_gets_one_job_and_its_retry_the_same() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn waiters_are_limited_like_watches() {
-    let edge = Edge::start(Options { watches_max: Some(1), ..Options::default() }).await;
+    let edge = HttpLayer::start(Options { watches_max: Some(1), ..Options::default() }).await;
     edge.bucket("id=b&secret_key=s").await;
-    let _watch = edge.answer("GET /b/?watch&key=s", &[], "").await;
+    let _watch = edge.respond("GET /b/?watch&key=s", &[], "").await;
     assert_eq!(
         (edge.coordinate("locks/n/join?wait=1", "", "").await.0, edge.places().await),
         (503, 0)
@@ -84,7 +84,7 @@ async fn waiters_are_limited_like_watches() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_token_beyond_the_exact_integers_is_invalid() {
-    let edge = Edge::private(Environment::default()).await;
+    let edge = HttpLayer::private(Environment::default()).await;
     for (token, status) in [((1_u64 << 53) - 1, 409), (1 << 53, 400), ((1 << 53) + 1, 400)] {
         let path = format!("locks/n/renew?token={token}");
         assert_eq!(edge.coordinate(&path, "", "").await.0, status, "{token}");
@@ -93,7 +93,7 @@ async fn a_token_beyond_the_exact_integers_is_invalid() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_waiter_that_disconnects_does_not_block_the_line_for_its_ttl() {
-    let edge = Edge::private(Environment::default()).await;
+    let edge = HttpLayer::private(Environment::default()).await;
     edge.coordinate("locks/n/acquire?ttl=999", "", "").await;
     assert_eq!(edge.coordinate("locks/n/acquire?ttl=0", "", "").await.0, 400);
     let until = async |places| {
@@ -121,7 +121,7 @@ async fn a_waiter_that_disconnects_does_not_block_the_line_for_its_ttl() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_queue_in_a_full_bucket_can_be_drained() {
-    let edge = Edge::private(Environment::default()).await;
+    let edge = HttpLayer::private(Environment::default()).await;
     edge.as_owner(
         "PUT /b/scripts/take",
         "kvdb.strict() kvdb.print(require('@kvdb/queue').take('n').payload)",
@@ -151,7 +151,7 @@ async fn a_queue_in_a_full_bucket_can_be_drained() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_denial_is_not_recorded() {
-    let edge = Edge::private(Environment::default()).await;
+    let edge = HttpLayer::private(Environment::default()).await;
     let take = async |key| {
         edge.coordinate("limits/n?limit=1&per=3600", key, "").await.1["allowed"].clone()
     };
@@ -165,7 +165,7 @@ async fn a_denial_is_not_recorded() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mistakes_are_reported_with_their_reasons() {
-    let edge = Edge::private(Environment::default()).await;
+    let edge = HttpLayer::private(Environment::default()).await;
     edge.coordinate("locks/n/acquire?ttl=999", "", "").await;
     for (path, reason) in [
         ("locks/n/acquire?", "lock_held"),
@@ -193,10 +193,11 @@ async fn mistakes_are_reported_with_their_reasons() {
 #[tokio::test(flavor = "multi_thread")]
 async fn other_traffic_does_not_throttle_a_renewal() {
     let edge =
-        Edge::start(Options { bucket_requests_per_second: Some(2), ..Options::default() }).await;
+        HttpLayer::start(Options { bucket_requests_per_second: Some(2), ..Options::default() })
+            .await;
     edge.bucket("id=b&secret_key=s").await;
     let token = edge.coordinate("locks/n/acquire?ttl=999", "", "").await.1["token"].clone();
-    while edge.ask("GET /b/k").await.status != 429 {}
+    while edge.request("GET /b/k").await.status != 429 {}
     for action in ["renew", "release"] {
         assert_eq!(
             edge.coordinate(&format!("locks/n/{action}?token={token}"), "", "").await.0,
@@ -207,13 +208,14 @@ async fn other_traffic_does_not_throttle_a_renewal() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn dead_letters_show_in_the_metrics_and_the_list_of_buckets() {
-    let edge = Edge::start(Options { admin_key: "s".parse().ok(), ..Options::default() }).await;
+    let edge =
+        HttpLayer::start(Options { admin_key: "s".parse().ok(), ..Options::default() }).await;
     edge.bucket("id=b&secret_key=s").await;
     edge.coordinate("queues/n/push?attempts=1", "", "").await;
     let job = edge.coordinate("queues/n/take", "", "").await.1;
     edge.coordinate(&format!("queues/n/nack?receipt={}", job["receipt"].as_str().unwrap()), "", "")
         .await;
-    let metrics = edge.ask("GET /metrics").await.body;
+    let metrics = edge.request("GET /metrics").await.body;
     assert!(
         metrics
             .lines()

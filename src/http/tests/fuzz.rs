@@ -3,8 +3,8 @@
 //! Every request must get an answer soon, and none may be an internal error. If the answer says that the request was
 //! not applied, every bucket must be as it was.
 
-mod ask;
 mod raw;
+mod request;
 
 use std::borrow::Cow;
 use std::sync::Once;
@@ -19,7 +19,7 @@ use proptest::prelude::*;
 use proptest::test_runner::{TestCaseError, TestCaseResult};
 use tokio::runtime::{Builder, Runtime};
 
-use self::ask::{Ask, Names};
+use self::request::{GeneratedRequest, Names};
 use super::*;
 
 /// Maximum time for an answer.
@@ -48,7 +48,7 @@ fn count_panics() {
 
 /// A node with two buckets: one open to all, and one with every kind of key.
 struct Subject {
-    edge: Edge,
+    edge: HttpLayer,
     names: Names,
     cases: usize,
     generation: usize,
@@ -63,29 +63,29 @@ impl Subject {
             script_memory_bytes: Some(8 << 20),
             ..Options::default()
         };
-        let edge = Edge::start(options).await;
+        let edge = HttpLayer::start(options).await;
         let mut subject = Subject { edge, names: Names::default(), cases: 0, generation: 0 };
-        subject.renew().await;
+        subject.recreate().await;
         subject
     }
 
     /// Replaces the buckets now and then, and also if a case has deleted one or changed its keys.
-    async fn renew_if_needed(&mut self) {
+    async fn recreate_if_needed(&mut self) {
         self.cases += 1;
         let Names { open, keyed, .. } = &self.names;
         let line = format!("GET /{keyed}?policy");
         let owner = self.edge.send(&line, &[("authorization", "Bearer s")], "").await;
-        let free = self.edge.ask(&format!("GET /{open}?policy")).await;
+        let free = self.edge.request(&format!("GET /{open}?policy")).await;
         let lost = owner.status != 200 || free.status == 404;
         if lost || self.cases.is_multiple_of(CASES_PER_GENERATION) {
-            self.renew().await;
+            self.recreate().await;
         }
     }
 
-    async fn renew(&mut self) {
+    async fn recreate(&mut self) {
         let Names { open, keyed, .. } = &self.names;
         if self.generation > 0 {
-            self.edge.ask(&format!("DELETE /{open}/")).await;
+            self.edge.request(&format!("DELETE /{open}/")).await;
             let line = format!("DELETE /{keyed}/");
             self.edge.send(&line, &[("authorization", "Bearer s")], "").await;
         }
@@ -103,7 +103,8 @@ impl Subject {
         assert_eq!(minted.status, 200, "{}", minted.body);
         let token = minted.body.trim_start_matches("access_token=").to_owned();
         for (bucket, headers) in [(&open, &[][..]), (&keyed, &owner[..1])] {
-            let scripts = ask::SCRIPTS.map(|(name, source)| (format!("scripts/{name}"), source));
+            let scripts =
+                request::SCRIPTS.map(|(name, source)| (format!("scripts/{name}"), source));
             let keys = [("k", "v"), ("n", "7"), ("a%2F%ff", "x")];
             let keys = keys.map(|(key, value)| (key.to_owned(), value));
             for (name, body) in scripts.into_iter().chain(keys) {
@@ -119,13 +120,13 @@ impl Subject {
     }
 
     /// Sends a request and checks its answer. Does nothing if it cannot be built as a request.
-    async fn send(&self, ask: &Ask) -> TestCaseResult {
+    async fn send(&self, ask: &GeneratedRequest) -> TestCaseResult {
         let Some(request) = ask.request(&self.names) else { return Ok(()) };
         let method = request.method().clone();
         let script = request.uri().path().contains("scripts");
         let before = self.buckets();
         let origin = Origin { remote_addr: "192.0.2.7".into(), hops: 0, connection: None };
-        let answer = self.edge.service.clone().answer(request, origin);
+        let answer = self.edge.service.clone().respond(request, origin);
         let Ok(answer) = tokio::time::timeout(ANSWER_TIME, answer).await else {
             return Err(TestCaseError::fail("no answer in time"));
         };
@@ -197,12 +198,12 @@ fn runtime() -> Runtime {
 fn every_request_is_answered_and_none_does_harm() {
     let runtime = runtime();
     let subject = runtime.block_on(Subject::start());
-    let asks = vec(ask::ask(), 1..12);
+    let asks = vec(request::request(), 1..12);
     let subject = tokio::sync::Mutex::new(subject);
     fuzz(40, asks, |asks| {
         runtime.block_on(async {
             let mut subject = subject.lock().await;
-            subject.renew_if_needed().await;
+            subject.recreate_if_needed().await;
             for ask in &asks {
                 subject.send(ask).await?;
             }

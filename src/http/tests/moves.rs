@@ -9,7 +9,7 @@ use crate::endpoints;
 
 /// The steps of a move of the bucket `b`.
 struct Steps {
-    edge: Edge,
+    edge: HttpLayer,
     of: Move,
     birth: Birth,
 }
@@ -94,7 +94,8 @@ async fn no_endpoint_serves_a_bucket_in_any_other_state() {
     let steps = Steps::start().await;
     let of = || steps.of.clone();
     let health = async || {
-        steps.edge.ask("GET /-/cluster").await.body + &steps.edge.ask("GET /metrics").await.body
+        steps.edge.request("GET /-/cluster").await.body
+            + &steps.edge.request("GET /metrics").await.body
     };
     steps.run(Step::Close(of())).await;
     steps.expect_only(503).await;
@@ -123,7 +124,7 @@ async fn no_endpoint_serves_a_bucket_in_any_other_state() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_public_status_names_only_a_bucket_that_needs_a_key() {
     let steps = Steps::start().await;
-    let status = async || steps.edge.ask("GET /-/cluster").await.body;
+    let status = async || steps.edge.request("GET /-/cluster").await.body;
     steps.run(Step::Close(steps.of.clone())).await;
     assert!(status().await.contains("kvdb bucket move NAME --to http://127.0.0.1:1"));
     steps.run(Step::Reopen(steps.of.clone())).await;
@@ -137,14 +138,14 @@ async fn a_watch_resumes_across_an_aborted_move() {
     let steps = Steps::start().await;
     let since = steps.edge.as_owner("GET /b/k", "").await.header("x-kvdb-revision").to_owned();
     let line = format!("GET /b/?watch&since={since}");
-    let open = steps.edge.answer(&line, &[apps::OWNER], "").await;
+    let open = steps.edge.respond(&line, &[apps::OWNER], "").await;
     steps.run(Step::Close(steps.of.clone())).await;
     let ended = axum::body::to_bytes(open.into_body(), 1 << 20).await.unwrap();
     assert!(String::from_utf8_lossy(&ended).contains("shutdown"), "{ended:?}");
     steps.run(Step::Reopen(steps.of.clone())).await;
     steps.edge.as_owner("PUT /b/later", "").await;
     let mut resumed =
-        steps.edge.answer(&line, &[apps::OWNER], "").await.into_body().into_data_stream();
+        steps.edge.respond(&line, &[apps::OWNER], "").await.into_body().into_data_stream();
     while !String::from_utf8_lossy(&futures::StreamExt::next(&mut resumed).await.unwrap().unwrap())
         .contains("later")
     {}

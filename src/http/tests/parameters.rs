@@ -102,7 +102,7 @@ struct Observed {
 }
 
 struct Fixture {
-    edge: Edge,
+    edge: HttpLayer,
     export: String,
     /// The state after the last request.
     last: Option<String>,
@@ -235,7 +235,7 @@ impl Fixture {
         let before = applied();
         let response = self
             .edge
-            .answer(&format!("{} {path}?{query}&{extra}", endpoint.method), &[OWNER, FORM], body)
+            .respond(&format!("{} {path}?{query}&{extra}", endpoint.method), &[OWNER, FORM], body)
             .await;
         let (parts, body) = response.into_parts();
         // A watch has no end.
@@ -265,7 +265,8 @@ fn masked(text: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_parameter_is_honoured_rejected_or_harmless_on_every_endpoint() {
-    let edge = Edge::start(Options { admin_key: "s".parse().ok(), ..Options::default() }).await;
+    let edge =
+        HttpLayer::start(Options { admin_key: "s".parse().ok(), ..Options::default() }).await;
     let mut fixture = Fixture {
         edge,
         export: String::new(),
@@ -328,7 +329,7 @@ async fn every_parameter_is_honoured_rejected_or_harmless_on_every_endpoint() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mistyped_bulk_header_is_rejected_and_writes_nothing() {
-    let edge = Edge::start(Options::default()).await;
+    let edge = HttpLayer::start(Options::default()).await;
     edge.bucket("id=b&secret_key=s").await;
     let values = [("true", 200), ("False", 200), ("ture", 400), ("{}", 400), ("", 400)];
     for (value, status) in values {
@@ -336,5 +337,5 @@ async fn a_mistyped_bulk_header_is_rejected_and_writes_nothing() {
         let reply = edge.send("POST /b?key=s", &[("x-kvdb-bulk", value)], body).await;
         assert_eq!(reply.status, status, "{value}: {}", reply.body);
     }
-    assert_eq!(edge.ask("GET /b/n?key=s").await.brief(), "200 2");
+    assert_eq!(edge.request("GET /b/n?key=s").await.brief(), "200 2");
 }

@@ -16,7 +16,7 @@ use super::*;
 
 /// A node whose fetches wait for the test. Each response echoes the path of its request.
 struct World {
-    edge: Arc<Edge>,
+    edge: Arc<HttpLayer>,
     sent: mpsc::UnboundedReceiver<(Send, oneshot::Sender<()>)>,
 }
 
@@ -29,7 +29,7 @@ impl World {
             requests.send((send, release)).unwrap();
             released.map(|_| jobs::Response { status: 200, body, ..Default::default() }).boxed()
         };
-        let edge = Edge::private(Environment {
+        let edge = HttpLayer::private(Environment {
             fetcher: Some(Arc::new(fetcher)),
             ..Environment::default()
         })
@@ -142,5 +142,8 @@ async fn a_fetch_with_a_new_token_is_sent_once_in_a_busy_bucket() {
     world.edge.send("PATCH /b", &[FORM, apps::OWNER], "signing_key=k").await;
     let (sent, reply) = world.run("k", vec![vec![0]; 8]).await;
     assert_eq!(sent.iter().map(|send| &send.request.body).collect::<Vec<_>>(), [&reply.body]);
-    assert_eq!(world.edge.ask(&format!("GET /b/total?key={}", reply.body)).await.brief(), "200 1");
+    assert_eq!(
+        world.edge.request(&format!("GET /b/total?key={}", reply.body)).await.brief(),
+        "200 1"
+    );
 }

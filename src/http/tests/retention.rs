@@ -8,13 +8,13 @@ use super::*;
 
 const TTL: &str = "x-kvdb-idempotency-ttl";
 
-fn counts(edge: &Edge, bucket: &str) -> Counts {
+fn counts(edge: &HttpLayer, bucket: &str) -> Counts {
     let view = edge.node.group().state().view();
     let id = store::bucket_id(&*view, &BucketName::parse(bucket).unwrap()).unwrap().unwrap();
     store::meta(&*view, id).unwrap().unwrap().counts
 }
 
-async fn until(edge: &Edge, bucket: &str, holds: impl Fn(Counts) -> bool) {
+async fn until(edge: &HttpLayer, bucket: &str, holds: impl Fn(Counts) -> bool) {
     let reached = async {
         while !holds(counts(edge, bucket)) {
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -24,14 +24,14 @@ async fn until(edge: &Edge, bucket: &str, holds: impl Fn(Counts) -> bool) {
     assert!(reached.is_ok(), "{:?}", counts(edge, bucket));
 }
 
-async fn add(edge: &Edge, key: &str, ttl: &str) -> Reply {
+async fn add(edge: &HttpLayer, key: &str, ttl: &str) -> Reply {
     edge.send("PATCH /b/n", &[("idempotency-key", key), (TTL, ttl)], "+1").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_bucket_keeps_its_records_and_has_room_when_a_short_one_expires() {
     let edge =
-        Edge::start(Options { idempotency_records_max: Some(2), ..Options::default() }).await;
+        HttpLayer::start(Options { idempotency_records_max: Some(2), ..Options::default() }).await;
     edge.bucket("id=b").await;
     assert_eq!(add(&edge, "long", "600").await.brief(), "200 1");
     assert_eq!(add(&edge, "short", "1").await.brief(), "200 2");
@@ -49,17 +49,17 @@ async fn a_full_bucket_keeps_its_records_and_has_room_when_a_short_one_expires()
         full.body
     );
     assert_eq!(add(&edge, "long", "1").await.brief(), "200 1", "a retry may ask for another time");
-    assert_eq!(edge.ask("GET /b/n").await.brief(), "200 4");
+    assert_eq!(edge.request("GET /b/n").await.brief(), "200 4");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn retries_are_replayed_once_the_leader_filters_its_lookups() {
-    let edge = Edge::start(Options::default()).await;
+    let edge = HttpLayer::start(Options::default()).await;
     edge.bucket("id=b").await;
     for calls in [1200, 2400, 2400] {
         let line = |number| format!("{{\"incr\":\"n\",\"idempotency_key\":\"{number}\"}}\n");
         edge.send("POST /b/scripts/", &[], &(0..calls).map(line).collect::<String>()).await;
-        assert_eq!(edge.ask("GET /b/n").await.brief(), format!("200 {calls}"));
+        assert_eq!(edge.request("GET /b/n").await.brief(), format!("200 {calls}"));
         until(&edge, "b", |_| !edge.node.group().state().needs_idempotency_filter()).await;
     }
 }
@@ -67,7 +67,7 @@ async fn retries_are_replayed_once_the_leader_filters_its_lookups() {
 #[tokio::test(flavor = "multi_thread")]
 async fn records_are_limited_in_bytes() {
     let edge =
-        Edge::start(Options { idempotency_bytes_max: Some(1024), ..Options::default() }).await;
+        HttpLayer::start(Options { idempotency_bytes_max: Some(1024), ..Options::default() }).await;
     edge.bucket("id=b").await;
     let key = |number: u32| format!("{number:0250}");
     for number in 1..=4 {
@@ -80,12 +80,13 @@ async fn records_are_limited_in_bytes() {
         full.body
     );
     assert_eq!(add(&edge, &key(1), "600").await.brief(), "200 1");
-    assert_eq!(edge.ask("GET /b/n").await.brief(), "200 4");
+    assert_eq!(edge.request("GET /b/n").await.brief(), "200 4");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retention_that_the_node_would_not_keep_is_rejected() {
-    let edge = Edge::start(Options { idempotency_seconds: Some(60), ..Options::default() }).await;
+    let edge =
+        HttpLayer::start(Options { idempotency_seconds: Some(60), ..Options::default() }).await;
     edge.bucket("id=b").await;
     for ttl in ["61", "0", "-1", "1m", ""] {
         let rejected = add(&edge, "k", ttl).await;
@@ -100,7 +101,7 @@ async fn a_retention_that_the_node_would_not_keep_is_rejected() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_defaults_hold_a_day_of_a_thousand_writes_a_second() {
-    let edge = Edge::start(Options::default()).await;
+    let edge = HttpLayer::start(Options::default()).await;
     edge.bucket("id=b").await;
     let source = "kvdb.incr('n') kvdb.print(string.rep('x', 200))";
     assert_eq!(edge.send("PUT /b/scripts/s", &[], source).await.status, 200);
@@ -115,15 +116,15 @@ async fn the_defaults_hold_a_day_of_a_thousand_writes_a_second() {
 #[tokio::test(flavor = "multi_thread")]
 async fn one_round_of_sweeps_removes_any_backlog_and_leaves_the_totals_right() {
     let rarely = Options { task_intervals: Some("expiry=1h".to_owned()), ..Options::default() };
-    let edge = Edge::start(rarely.clone()).await;
+    let edge = HttpLayer::start(rarely.clone()).await;
     edge.bucket("id=b").await;
     let source = "for n = 1, 4000 do kvdb.set(kvdb.var.p .. n, n, {ttl = 1}) end";
     assert_eq!(edge.send("PUT /b/scripts/fill", &[], source).await.status, 200);
     for prefix in ["a", "b", "c", "d"] {
-        assert_eq!(edge.ask(&format!("POST /b/scripts/fill?p={prefix}")).await.status, 200);
+        assert_eq!(edge.request(&format!("POST /b/scripts/fill?p={prefix}")).await.status, 200);
     }
     assert_eq!(edge.send("PUT /b/later?ttl=600", &[], "v").await.status, 200);
-    while edge.ask("GET /b/d4000").await.status == 200 {
+    while edge.request("GET /b/d4000").await.status == 200 {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     // A new leader knows of no write.
@@ -135,7 +136,7 @@ async fn one_round_of_sweeps_removes_any_backlog_and_leaves_the_totals_right() {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_expiry_of_a_bucket_gets_its_sweep() {
     let often = Options { task_intervals: Some("expiry=20ms".to_owned()), ..Options::default() };
-    let edge = Edge::start(often).await;
+    let edge = HttpLayer::start(often).await;
     edge.bucket("id=b").await;
     for (key, ttl) in [("late", 600), ("second", 2), ("first", 1)] {
         assert_eq!(edge.send(&format!("PUT /b/{key}?ttl={ttl}"), &[], "v").await.status, 200);

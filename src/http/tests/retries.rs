@@ -8,7 +8,7 @@ const KEY: (&str, &str) = ("idempotency-key", "k");
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retry_may_differ_in_any_header_that_the_call_has_not_read() {
-    let edge = Edge::private(Environment::default()).await;
+    let edge = HttpLayer::private(Environment::default()).await;
     edge.push(
         json!({}),
         "local function user(req) return req.headers['x-' .. 'user'] end
@@ -35,7 +35,7 @@ async fn a_retry_may_differ_in_any_header_that_the_call_has_not_read() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fresh_signature_is_checked_by_the_script_and_applies_nothing() {
-    let edge = Edge::private(Environment::default()).await;
+    let edge = HttpLayer::private(Environment::default()).await;
     let source = "local h, path = kvdb.req.headers, kvdb.req.path
         local user, signature = h['webhook-signature']:match('(%a+),(.*)')
         local is_known = path == '/reads-first' and kvdb.get(path)
@@ -106,9 +106,9 @@ pub(super) const INPUTS: &[(&str, &str, (&str, &str), &str)] = &[
 ];
 
 /// Starts a node whose app is bound to `app.test`, because only there does it get cookies.
-pub(super) async fn on_host() -> Edge {
+pub(super) async fn on_host() -> HttpLayer {
     let options = Options { admin_key: Some("s".parse().unwrap()), ..Options::default() };
-    let edge = Edge::start(options).await;
+    let edge = HttpLayer::start(options).await;
     assert_eq!(edge.send("POST /", &[FORM, apps::OWNER], "id=b&secret_key=s").await.status, 201);
     edge.push(json!({}), "").await;
     edge.as_owner("PUT /-/hosts/app.test", r#"{"bucket":"b"}"#).await;
@@ -158,7 +158,7 @@ async fn viewers_that_differ_in_one_input_share_no_live_run() {
             let response = edge
                 .service
                 .clone()
-                .answer(request, Origin { remote_addr: user.into(), hops: 0, connection: None })
+                .respond(request, Origin { remote_addr: user.into(), hops: 0, connection: None })
                 .await;
             streams.push(response.into_body().into_data_stream());
         }

@@ -11,7 +11,7 @@ use super::*;
 use crate::server::connections::serve;
 
 /// Serves the node at a new URL, which accepts no further request while the returned flag is set.
-async fn listen(edge: &Edge) -> (String, watch::Sender<bool>) {
+async fn listen(edge: &HttpLayer) -> (String, watch::Sender<bool>) {
     let (listener, is_silent) =
         (TcpListener::bind("127.0.0.1:0").await.unwrap(), watch::Sender::new(false));
     let (url, service, flag) = (
@@ -23,15 +23,15 @@ async fn listen(edge: &Edge) -> (String, watch::Sender<bool>) {
         let (service, mut flag) = (service.clone(), flag.subscribe());
         async move {
             drop(flag.wait_for(|is_silent| !is_silent).await);
-            service.answer(request, origin).await
+            service.respond(request, origin).await
         }
     };
     tokio::spawn(serve(listener, None, 0, answer, std::future::pending()));
     (url, is_silent)
 }
 
-async fn strict_bucket() -> (Edge, Bucket) {
-    let edge = Edge::start(Options::default()).await;
+async fn strict_bucket() -> (HttpLayer, Bucket) {
+    let edge = HttpLayer::start(Options::default()).await;
     edge.bucket("id=b&strict=true").await;
     let bucket = Client::new(&listen(&edge).await.0).unwrap().bucket("b");
     (edge, bucket)
@@ -71,7 +71,7 @@ async fn a_worker_extends_retries_and_finishes_its_jobs_at_a_stop_timed() {
             .count()),
         [1, 5, 1]
     );
-    let left = edge.ask("GET /b/").await.body;
+    let left = edge.request("GET /b/").await.body;
     assert!(left.starts_with("q@queue:dead:") && left.lines().count() == 2, "{left}");
     let denied = bucket.with_key("wrong").queue("q").work(&options, stop.notified(), handler).await;
     assert_eq!(denied.unwrap_err().code(), Some(ErrorCode::Unauthorized));

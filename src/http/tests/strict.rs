@@ -6,7 +6,7 @@ use super::*;
 
 const OWNER: (&str, &str) = ("authorization", "Bearer s");
 
-impl Edge {
+impl HttpLayer {
     async fn change_policy(&self, form: &str) -> u16 {
         self.send("PATCH /b", &[OWNER, FORM], form).await.status
     }
@@ -18,7 +18,7 @@ impl Edge {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_strict_bucket_rejects_unknown_names_on_writes() {
-    let edge = Edge::private(Environment::default()).await;
+    let edge = HttpLayer::private(Environment::default()).await;
     for (line, body) in [
         ("PUT /b/k?not_exists", "1"),
         ("PUT /b/k?pxat=1900000000000", "1"),
@@ -47,13 +47,13 @@ async fn only_a_strict_bucket_rejects_unknown_names_on_writes() {
         assert!(accepted.status < 300, "{line}: {}", accepted.brief());
     }
     edge.bucket("id=b&strict=true").await;
-    assert_eq!(edge.ask("DELETE /b/?confirm=c").await.status, 400);
-    assert_eq!(edge.ask("DELETE /b/?confirm=b").await.status, 200);
+    assert_eq!(edge.request("DELETE /b/?confirm=c").await.status, 400);
+    assert_eq!(edge.request("DELETE /b/?confirm=b").await.status, 200);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn open_writes_must_be_confirmed() {
-    let edge = Edge::private(Environment::default()).await;
+    let edge = HttpLayer::private(Environment::default()).await;
     for form in [
         "strict=true&secret_key=s",
         "strict=true&secret_key=",
@@ -79,7 +79,7 @@ async fn open_writes_must_be_confirmed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_push_undoes_only_its_own_setting() {
-    let edge = Edge::private(Environment::default()).await;
+    let edge = HttpLayer::private(Environment::default()).await;
     for by_owner in [false, true] {
         assert_eq!(edge.change_policy(&format!("strict={by_owner}")).await, 200);
         for by_app in [false, true, true, false] {
@@ -100,7 +100,7 @@ async fn a_push_undoes_only_its_own_setting() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cached_path_reports_each_input_that_it_lacks() {
-    let edge = Edge::private(Environment::default()).await;
+    let edge = HttpLayer::private(Environment::default()).await;
     let cache = json!({"/": {"headers": ["x-lang"], "cookies": ["sid"]}});
     for (read, name) in [
         ("var.remote_addr", "remote_addr"),
@@ -110,31 +110,31 @@ async fn a_cached_path_reports_each_input_that_it_lacks() {
         assert_eq!(edge.change_policy("strict=false").await, 200);
         edge.push(json!({"cache": cache}), &format!("kvdb.print(kvdb.{read})")).await;
         for outcome in ["miss", "miss", "hit"] {
-            let reply = edge.ask(&format!("GET /~b/{name}")).await;
+            let reply = edge.request(&format!("GET /~b/{name}")).await;
             assert!(reply.header("server-timing").contains(outcome), "{read}");
             assert_eq!(reply.header("vary"), "x-lang, Cookie");
         }
         assert!(edge.as_owner("GET /-/buckets/b/logs?level=warn", "").await.body.contains(name));
         assert_eq!(edge.change_policy("strict=true").await, 200);
-        assert_eq!(edge.ask(&format!("GET /~b/{name}")).await.status, 500, "{read}");
+        assert_eq!(edge.request(&format!("GET /~b/{name}")).await.status, 500, "{read}");
     }
     edge.push(
         json!({"cache": cache}),
         "kvdb.print(kvdb.req.headers['x-lang'], kvdb.req.cookies.sid)",
     )
     .await;
-    assert_eq!(edge.ask("GET /~b/").await.body, "nilnil");
+    assert_eq!(edge.request("GET /~b/").await.body, "nilnil");
     edge.push(
         json!({"cache": cache}),
         "local h = kvdb.req.headers pairs(h) kvdb.json.encode(h) kvdb.print(h.tenant)",
     )
     .await;
-    assert_eq!(edge.ask("GET /~b/").await.status, 500);
+    assert_eq!(edge.request("GET /~b/").await.status, 500);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn masking_a_secret_keeps_the_status() {
-    let edge = Edge::private(Environment::default()).await;
+    let edge = HttpLayer::private(Environment::default()).await;
     edge.as_owner("PUT /-/buckets/b/secrets/S", "on").await;
     edge.push(
         json!({"strict": true}),
@@ -149,7 +149,7 @@ async fn masking_a_secret_keeps_the_status() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upload_warns_and_a_stream_is_never_cacheable() {
-    let edge = Edge::private(Environment::default()).await;
+    let edge = HttpLayer::private(Environment::default()).await;
     let uploaded = edge.as_owner("PUT /b/scripts/s", "local memo = 1\nkvdb.say(mem)").await;
     assert_eq!(
         uploaded.header("x-kvdb-warning"),
@@ -161,14 +161,14 @@ async fn an_upload_warns_and_a_stream_is_never_cacheable() {
             &format!("kvdb.header['cache-control'] = 'public, max-age=600' {stream}"),
         )
         .await;
-        let response = edge.answer("GET /~b/", &[("accept", "text/event-stream")], "").await;
+        let response = edge.respond("GET /~b/", &[("accept", "text/event-stream")], "").await;
         assert_eq!(response.headers()["cache-control"], "no-store", "{stream}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_expiry_changes_without_its_value() {
-    let edge = Edge::private(Environment::default()).await;
+    let edge = HttpLayer::private(Environment::default()).await;
     let expire = async |fields: &str| {
         edge.send("POST /b", &[OWNER], &format!(r#"{{"txn":[{{"expire":"k"{fields}}}]}}"#)).await
     };
@@ -190,7 +190,7 @@ async fn an_expiry_changes_without_its_value() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_old_command_is_told_to_upgrade_for_a_strict_export() {
-    let edge = Edge::private(Environment::default()).await;
+    let edge = HttpLayer::private(Environment::default()).await;
     assert_eq!(edge.change_policy("strict=true&write_key=w").await, 200);
     let headers = [OWNER, ("accept", "application/json"), ("user-agent", "kvdb/0.6.0")];
     assert!(

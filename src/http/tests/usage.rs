@@ -7,7 +7,7 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_request_counts_once_for_its_bucket_and_for_its_script_or_route() {
-    let edge = Edge::private(Environment::default()).await;
+    let edge = HttpLayer::private(Environment::default()).await;
     edge.push(
         serde_json::json!({}),
         "kvdb.serve({['GET /items/:id'] = function() kvdb.print('item') end})",
@@ -29,7 +29,7 @@ async fn each_request_counts_once_for_its_bucket_and_for_its_script_or_route() {
     ] {
         edge.send(line, &[apps::OWNER], "123").await;
     }
-    assert!(edge.ask("GET /b/k?min_revision=99999").now_or_never().is_none());
+    assert!(edge.request("GET /b/k?min_revision=99999").now_or_never().is_none());
     let rows = read().await;
     let found: Vec<_> = rows
         .iter()

@@ -15,8 +15,8 @@ struct Watch {
 }
 
 impl Watch {
-    async fn open(edge: &Edge, query: &str, headers: &[(&str, &str)]) -> Self {
-        let response = edge.answer(&format!("GET /b/?watch{query}"), headers, "").await;
+    async fn open(edge: &HttpLayer, query: &str, headers: &[(&str, &str)]) -> Self {
+        let response = edge.respond(&format!("GET /b/?watch{query}"), headers, "").await;
         let (parts, body) = response.into_parts();
         assert_eq!((parts.status.as_u16(), &parts.headers["content-type"]), (200, &EVENTS));
         assert_eq!(parts.headers["cache-control"], "no-store");
@@ -50,7 +50,7 @@ impl Watch {
 const EVENTS: http::HeaderValue =
     http::HeaderValue::from_static("text/event-stream; charset=utf-8");
 
-async fn put(edge: &Edge, key: &str, value: &str) -> u64 {
+async fn put(edge: &HttpLayer, key: &str, value: &str) -> u64 {
     let put = edge.send(&format!("PUT /b/{key}"), &[], value).await;
     assert_eq!(put.status, 200);
     put.header("x-kvdb-revision").parse().unwrap()
@@ -70,7 +70,7 @@ fn without_times(events: Vec<String>) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_sends_changes_with_a_commit_after_each_command() {
-    let edge = Edge::start(Options::default()).await;
+    let edge = HttpLayer::start(Options::default()).await;
     edge.bucket("id=b").await;
     let mut watch = Watch::open(&edge, "&prefix=a", &[]).await;
     let first = watch.revision;
@@ -80,7 +80,7 @@ async fn a_watch_sends_changes_with_a_commit_after_each_command() {
     let source = "kvdb.set('a2', 'x\\ny') kvdb.set('a1', 7) kvdb.set('b', 1) kvdb.delete('a0')";
     put(&edge, "a0", "old").await;
     edge.send("PUT /b/scripts/s", &[], source).await;
-    let ran = edge.ask("GET /b/scripts/s").await;
+    let ran = edge.request("GET /b/scripts/s").await;
     let last: u64 = ran.header("x-kvdb-revision").parse().unwrap();
     let set = first + 2;
     assert_eq!(
@@ -101,7 +101,7 @@ async fn a_watch_sends_changes_with_a_commit_after_each_command() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn wrong_watches_are_refused() {
-    let edge = Edge::start(Options::default()).await;
+    let edge = HttpLayer::start(Options::default()).await;
     edge.bucket("id=b&read_key=r").await;
     for (line, status) in [
         ("HEAD /b/?watch&key=r", 400),
@@ -120,13 +120,13 @@ async fn wrong_watches_are_refused() {
         assert_eq!((names, retry), (![400, 404].contains(&status), status == 503), "{line}");
         assert_eq!(refused.body.contains("revision_gone"), status == 410, "{}", refused.body);
     }
-    let not_watched = edge.ask("GET /b/?watch=0&key=r").await;
+    let not_watched = edge.request("GET /b/?watch=0&key=r").await;
     assert_eq!(not_watched.brief(), "200 ");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_resumes_after_a_restart_until_the_history_is_purged() {
-    let edge = Edge::start(Options::default()).await;
+    let edge = HttpLayer::start(Options::default()).await;
     edge.bucket("id=b").await;
     let first = put(&edge, "k", "1").await;
     for value in ["2", "3"] {
@@ -160,22 +160,22 @@ async fn a_watch_resumes_after_a_restart_until_the_history_is_purged() {
 /// The watch of a client that is gone must end.
 #[tokio::test(flavor = "multi_thread")]
 async fn watches_are_limited_by_bucket_and_node_until_their_clients_are_gone() {
-    let edge = Edge::start(Options { watches_max: Some(2000), ..Options::default() }).await;
+    let edge = HttpLayer::start(Options { watches_max: Some(2000), ..Options::default() }).await;
     let mut open = Vec::new();
     for (bucket, all, option) in [("b", 1500, "--bucket-watches-max"), ("c", 2000, "--watches-max")]
     {
         edge.bucket(&format!("id={bucket}")).await;
         let request = format!("GET /{bucket}/?watch");
         while open.len() < all {
-            open.push(edge.answer(&request, &[], "").await);
+            open.push(edge.respond(&request, &[], "").await);
         }
         assert!(open.iter().all(|response| response.status() == 200));
-        let full = edge.ask(&request).await;
+        let full = edge.request(&request).await;
         assert!(full.status == 503 && full.body.contains(option), "{}", full.body);
     }
     drop(open);
     for _ in 0..1_000 {
-        if edge.answer("GET /b/?watch", &[], "").await.status() == 200 {
+        if edge.respond("GET /b/?watch", &[], "").await.status() == 200 {
             return;
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
@@ -187,7 +187,7 @@ async fn watches_are_limited_by_bucket_and_node_until_their_clients_are_gone() {
 async fn an_idle_watch_ends_when_its_token_expires_or_is_revoked() {
     // No sweep deletes the expired token.
     let rarely = Options { task_intervals: Some("expiry=1h".to_owned()), ..Options::default() };
-    let edge = Edge::start(rarely).await;
+    let edge = HttpLayer::start(rarely).await;
     edge.bucket("id=b&secret_key=s&read_key=r&signing_key=g").await;
     let mut watches = Vec::new();
     for ttl in [600, 600, 3] {
@@ -199,7 +199,7 @@ async fn an_idle_watch_ends_when_its_token_expires_or_is_revoked() {
         watches.push((token, watch));
     }
     let id = watches[1].0.split_once('.').unwrap().0;
-    assert!(edge.ask(&format!("DELETE /b/tokens/{id}?key=s")).await.status < 300);
+    assert!(edge.request(&format!("DELETE /b/tokens/{id}?key=s")).await.status < 300);
     for (_, watch) in &mut watches[1..] {
         assert!(watch.next().await.unwrap().starts_with(r#"event: end data: {"reason":"revoked""#));
     }

@@ -10,7 +10,7 @@
 use std::collections::VecDeque;
 
 use kvdb_core::error::{Error, Failure, Result};
-use kvdb_core::kv::{Answer, BucketId, CommandId, Overlay};
+use kvdb_core::kv::{BucketId, CommandId, Overlay, Response};
 use kvdb_core::mutant::{self, Mutant};
 use kvdb_engine::eval::CallResult;
 use kvdb_engine::eval::Request;
@@ -145,7 +145,7 @@ impl BucketQueue {
             let (closed, open): (VecDeque<_>, _) =
                 inner.waiting.drain(..).partition(QueuedRequest::is_abandoned);
             inner.waiting = open;
-            closed.into_iter().for_each(QueuedRequest::refuse_not_leader);
+            closed.into_iter().for_each(QueuedRequest::reject_not_leader);
         }
         let has_reserve = !queued.request.is_routine() || queued.request.keeps_lease();
         if inner.waiting.len() >= QUEUE_REQUESTS_MAX + usize::from(has_reserve) * QUEUE_RESERVE
@@ -204,7 +204,7 @@ impl BucketQueue {
                 break queued;
             }
             // It has done nothing yet. Its client has gone, has no room, or was refused an earlier call.
-            queued.refuse_not_leader();
+            queued.reject_not_leader();
         };
         if !accepts(&queued) {
             inner.waiting.push_front(queued);
@@ -283,12 +283,12 @@ impl BucketQueue {
     }
 
     /// Refuses every request of which nothing is proposed: this node does not lead.
-    pub(super) fn refuse_waiting(&self) {
+    pub(super) fn reject_waiting(&self) {
         let mut inner = self.inner.lock();
         let failed = std::mem::take(&mut inner.failed);
         let refused: Vec<_> = failed.into_iter().chain(inner.waiting.drain(..)).collect();
         drop(inner);
-        refused.into_iter().for_each(QueuedRequest::refuse_not_leader);
+        refused.into_iter().for_each(QueuedRequest::reject_not_leader);
     }
 
     /// Puts a request's command in flight, and returns whether it is the only one there. Returns `None` if the queue was blocked
@@ -320,7 +320,7 @@ impl BucketQueue {
 
     /// Keeps the answer of a request that wrote nothing until the newest command in flight is applied. Gives it back if
     /// nothing is in flight.
-    pub(super) fn keep_answer(
+    pub(super) fn hold_response(
         &self,
         queued: QueuedRequest,
         answer: CallResult,
@@ -334,7 +334,7 @@ impl BucketQueue {
         inner.overlay = overlay;
         match inner.in_flight.back_mut() {
             Some(_) if mutant::is(Mutant::DirtyRead) => {
-                queued.answer(answer);
+                queued.respond(answer);
                 None
             }
             Some(last) => {
@@ -411,7 +411,7 @@ impl BucketQueue {
             ProposalOutcome::Applied { revision } => {
                 let term = id.term;
                 command.observers.into_iter().for_each(|observer| _ = observer.send(()));
-                command.queued.answer(at_revision(command.answer, revision));
+                command.queued.respond(at_revision(command.answer, revision));
                 for (queued, answer) in command.readers {
                     confirm(Unconfirmed { term, queued, answer });
                 }
@@ -421,7 +421,7 @@ impl BucketQueue {
                 inner.fail(Some(command.queued), command.readers, Some(&reason));
             }
             ProposalOutcome::Unknown(reason) => {
-                command.queued.answer(Err(Error::Unknown(reason).into()));
+                command.queued.respond(Err(Error::Unknown(reason).into()));
                 inner.fail(None, command.readers, None);
             }
         }
@@ -446,7 +446,7 @@ impl Inner {
             && let Some(queued) = self.waiting.pop_front()
         {
             match queued.may_shed() {
-                true => queued.answer(Err(shedding::rejection().into())),
+                true => queued.respond(Err(shedding::rejection().into())),
                 false => kept.push(queued),
             }
         }
@@ -498,7 +498,7 @@ impl Inner {
             let reason = reason.cloned().unwrap_or_else(|| {
                 Error::Overloaded(format!("the call met {ATTEMPTS_MAX} conflicts in a row"))
             });
-            queued.answer(Err(reason.into()));
+            queued.respond(Err(reason.into()));
         }
     }
 
@@ -524,7 +524,7 @@ fn at_revision(result: CallResult, revision: u64) -> CallResult {
     match result {
         // An answer replayed for an idempotency key keeps the revision of the first call.
         Ok(answer) if answer.idempotency_replayed => Ok(answer),
-        Ok(answer) => Ok(Answer { revision, ..answer }),
+        Ok(answer) => Ok(Response { revision, ..answer }),
         Err(failure) => Err(Failure::at(revision, failure.error)),
     }
 }

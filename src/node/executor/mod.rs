@@ -79,10 +79,11 @@ use bucket_queues::BucketQueues;
 pub use disk_reads::DiskReads;
 use kvdb_core::clock::ClockAndRandom;
 use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::transaction::derived::leaves::Leaves;
+use kvdb_core::kv::transaction::derived::rank_cache::RankCache;
 use kvdb_core::kv::{BucketId, IdempotencyKey, ScriptName};
-use kvdb_engine::eval::{self, Agenda, Gate, Request};
-use kvdb_engine::eval::{Allowed, BucketRequest, CallResult, Stats, StepResult};
+use kvdb_engine::eval::{
+    self, Agenda, Allowed, BucketRequest, CallResult, Gate, Request, Stats, StepResult,
+};
 use kvdb_engine::script;
 use kvdb_replica::raft::{ConfirmLeadership, Proposer};
 use kvdb_replica::storage::State;
@@ -90,7 +91,7 @@ use pool::slow_scripts::SlowScripts;
 use pool::{Pool, threads};
 pub use readers::Readers;
 use request::{QueuedRequest, Reply, Unconfirmed};
-pub use response_queue::{ResponseQueue, is_refusal};
+pub use response_queue::{ResponseQueue, is_rejection};
 pub use shedding::Shedding;
 pub use suspended::fetches::Fetcher;
 use suspended::fetches::Fetches;
@@ -153,7 +154,7 @@ pub struct Executor {
     slow_scripts: SlowScripts,
     gate: Gate,
     /// The cached index entries of the buckets that compute ranks, by bucket and term.
-    leaves: quick_cache::sync::Cache<(BucketId, u64), Leaves>,
+    leaves: quick_cache::sync::Cache<(BucketId, u64), RankCache>,
     agenda: Agenda,
     open_sends: OpenSends,
     state: Arc<State>,
@@ -190,7 +191,7 @@ impl Executor {
     ) -> Result<Arc<Self>> {
         // Bounded all the same: it holds at most the requests that were admitted.
         let (unconfirmed, pending) = mpsc::unbounded_channel();
-        tokio::spawn(confirm_answers(pending, confirm));
+        tokio::spawn(confirm_responses(pending, confirm));
         let executor = Arc::new(Executor {
             queues: BucketQueues::default(),
             pool: Pool::new(settings.threads, settings.slow_max),
@@ -245,8 +246,8 @@ impl Executor {
 
     /// Starts, on the current runtime, the tasks that respond to requests which cannot finish.
     pub fn start_timeouts(self: &Arc<Self>) {
-        tokio::spawn(refuse_requests_after_leadership(Arc::clone(self)));
-        tokio::spawn(answer_late_requests(Arc::clone(self)));
+        tokio::spawn(reject_requests_after_leadership(Arc::clone(self)));
+        tokio::spawn(time_out_late_requests(Arc::clone(self)));
     }
 
     /// The work that commands have given to the leader's tasks.
@@ -360,7 +361,7 @@ impl Executor {
         };
         // If leadership was lost since the call was let in, the other requests were refused before this one came.
         if self.ready.borrow().is_none() {
-            queue.refuse_waiting();
+            queue.reject_waiting();
         }
         Ok(())
     }
@@ -385,9 +386,9 @@ impl Executor {
                 self.enqueue_many(bucket, &mut requests);
             }
             if answers.is_closed() {
-                requests.into_iter().for_each(QueuedRequest::refuse_not_leader);
-                let refusal = || Err(Error::NotLeader { leader: None }.into());
-                return calls.for_each(|(_, slot)| slot.answer(refusal()));
+                requests.into_iter().for_each(QueuedRequest::reject_not_leader);
+                let rejection = || Err(Error::NotLeader { leader: None }.into());
+                return calls.for_each(|(_, slot)| slot.respond(rejection()));
             }
             if calls.peek().is_some() || !requests.is_empty() {
                 tokio::time::sleep(ROOM_PAUSE).await;
@@ -409,7 +410,7 @@ impl Executor {
         };
         // As for a single request.
         if self.ready.borrow().is_none() {
-            queue.refuse_waiting();
+            queue.reject_waiting();
         }
     }
 
@@ -457,10 +458,10 @@ impl Drop for Admitted {
 
 /// Rejects all waiting requests whenever this node stops leading: their callers then turn to the new leader. Proposed
 /// commands get [`DEPOSED_GRACE`] for their outcome, which a node that is cut off would never learn.
-async fn refuse_requests_after_leadership(executor: Arc<Executor>) {
+async fn reject_requests_after_leadership(executor: Arc<Executor>) {
     let mut ready = executor.ready.clone();
     while ready.wait_for(Option::is_none).await.is_ok() {
-        executor.queues.all().iter().for_each(|queue| queue.refuse_waiting());
+        executor.queues.all().iter().for_each(|queue| queue.reject_waiting());
         if tokio::time::timeout(DEPOSED_GRACE, ready.wait_for(Option::is_some)).await.is_err() {
             let why = "this node stopped leading before it knew the outcome";
             executor.queues.all().iter().for_each(|queue| queue.give_up(u32::MAX, why));
@@ -472,7 +473,7 @@ async fn refuse_requests_after_leadership(executor: Arc<Executor>) {
 }
 
 /// Answers the callers that have waited for [`OUTCOME_TIME`], for as long as the node runs.
-async fn answer_late_requests(executor: Arc<Executor>) {
+async fn time_out_late_requests(executor: Arc<Executor>) {
     let late = u32::try_from(OUTCOME_TIME.as_secs()).unwrap_or(u32::MAX);
     while executor.ready.has_changed().is_ok() {
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -496,7 +497,7 @@ pub fn no_outcome() -> String {
 }
 
 /// Releases the answers of requests that wrote nothing. Many share one read index, which begins after they ran.
-async fn confirm_answers(
+async fn confirm_responses(
     mut pending: mpsc::UnboundedReceiver<Unconfirmed>,
     confirm: impl ConfirmLeadership,
 ) {

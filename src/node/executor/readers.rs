@@ -171,13 +171,13 @@ impl Readers {
             if !is_rerun && self.shedding.rejects(bucket, queued.arrived) && has_newer() {
                 _ = queued.reply.send(Err(shedding::rejection()));
             } else if !queued.reply.is_closed() {
-                self.answer(&mut vm, queued);
+                self.respond(&mut vm, queued);
             }
             self.done(bucket, is_rerun);
         }
     }
 
-    fn answer(
+    fn respond(
         &self,
         vm: &mut Option<Vm>,
         QueuedRead { call, txn, logs, arrived, reply }: QueuedRead,

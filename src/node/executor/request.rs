@@ -66,7 +66,7 @@ impl Reply {
         // An error means that the caller has gone.
         match self {
             Reply::Single(caller) => drop(caller.send(result)),
-            Reply::InOrder(slot) => slot.answer(result),
+            Reply::InOrder(slot) => slot.respond(result),
             Reply::Step(caller, step) => {
                 drop(caller.send(result.map(|_| step).map_err(|failure| failure.error)));
             }
@@ -162,7 +162,7 @@ impl QueuedRequest {
         self.trace.iter().for_each(|trace| trace.reach(stage));
     }
 
-    pub(super) fn answer(self, mut answer: CallResult) {
+    pub(super) fn respond(self, mut answer: CallResult) {
         self.reach(Stage::Committed);
         // A node passes such a call on to the next leader, which would fetch again without the client's knowledge.
         if self.has_fetched()
@@ -187,8 +187,8 @@ impl QueuedRequest {
     }
 
     /// Answers that this node does not lead, and that nothing was proposed: the caller may ask the new leader.
-    pub(super) fn refuse_not_leader(self) {
-        self.answer(Err(Error::NotLeader { leader: None }.into()));
+    pub(super) fn reject_not_leader(self) {
+        self.respond(Err(Error::NotLeader { leader: None }.into()));
     }
 }
 
@@ -204,9 +204,9 @@ impl Unconfirmed {
     /// one leader all the time.
     pub(super) fn release(self, confirmed: &Result<u64>) {
         match confirmed {
-            Ok(term) if *term == self.term => self.queued.answer(self.answer),
-            Ok(_) => self.queued.refuse_not_leader(),
-            Err(error) => self.queued.answer(Err(error.clone().into())),
+            Ok(term) if *term == self.term => self.queued.respond(self.answer),
+            Ok(_) => self.queued.reject_not_leader(),
+            Err(error) => self.queued.respond(Err(error.clone().into())),
         }
     }
 }

@@ -52,7 +52,7 @@ impl Default for Shared {
 }
 
 /// Returns true if the answer says that this call and all behind it must go to another node.
-pub fn is_refusal(answer: &CallResult) -> bool {
+pub fn is_rejection(answer: &CallResult) -> bool {
     answer.as_ref().is_err_and(|failure| {
         matches!(failure.error, Error::NotLeader { .. } | Error::NoLeader(_) | Error::AskAnother(_))
     })
@@ -68,12 +68,12 @@ struct Slots {
 
 impl Slots {
     /// Prepares a refusal at the front to be taken. Returns false while a call behind it has no answer.
-    fn settle_refusal(&mut self) -> bool {
+    fn settle_rejection(&mut self) -> bool {
         if self.answers.iter().any(Option::is_none) {
             return false;
         }
         let may_have_run = |answer: &CallResult| {
-            !is_refusal(answer)
+            !is_rejection(answer)
                 && !matches!(
                     answer,
                     Err(Failure {
@@ -86,7 +86,7 @@ impl Slots {
         };
         let last = self.answers.iter().rposition(|answer| answer.iter().any(may_have_run));
         let overtaken = self.answers.iter_mut().take(last.unwrap_or(0)).flatten();
-        for answer in overtaken.filter(|answer| is_refusal(answer)) {
+        for answer in overtaken.filter(|answer| is_rejection(answer)) {
             let text = "the leader changed during this call, which wrote nothing: send it again";
             *answer = Err(Error::Overloaded(text.to_owned()).into());
         }
@@ -105,19 +105,19 @@ impl ResponseQueue {
 
     /// Answers the next call at once: it does not run.
     pub fn push(&self, answer: CallResult) {
-        self.add().answer(answer);
+        self.add().respond(answer);
     }
 
     /// Takes the answers at the front that are ready. A refusal is the last one.
     pub fn take_ready(&self, taken: &mut Vec<CallResult>) {
         let mut slots = self.0.slots.lock();
         while let Some(Some(answer)) = slots.answers.front() {
-            if is_refusal(answer) && !slots.settle_refusal() {
+            if is_rejection(answer) && !slots.settle_rejection() {
                 return;
             }
             taken.extend(slots.answers.pop_front().flatten());
             slots.first += 1;
-            if taken.last().is_some_and(is_refusal) {
+            if taken.last().is_some_and(is_rejection) {
                 return;
             }
         }
@@ -186,13 +186,13 @@ impl Slot {
         self.queue.bytes.fetch_add(size(result), Ordering::Relaxed);
     }
 
-    pub(super) fn answer(mut self, answer: CallResult) {
+    pub(super) fn respond(mut self, answer: CallResult) {
         self.put(answer);
     }
 
     fn put(&mut self, answer: CallResult) {
         self.is_answered = true;
-        if is_refusal(&answer) {
+        if is_rejection(&answer) {
             self.queue.closed_from.fetch_min(self.number, Ordering::Relaxed);
         }
         let mut slots = self.queue.slots.lock();
@@ -217,7 +217,7 @@ impl Drop for Slot {
 
 #[cfg(test)]
 mod tests {
-    use kvdb_core::kv::Answer;
+    use kvdb_core::kv::Response;
 
     use super::*;
 
@@ -235,12 +235,12 @@ mod tests {
     async fn answers_are_taken_in_the_order_of_the_calls() {
         let queue = ResponseQueue::default();
         let [first, second, third] = [queue.add(), queue.add(), queue.add()];
-        second.answer(Ok(Answer::text("2")));
+        second.respond(Ok(Response::text("2")));
         assert!(taken(&queue).is_empty());
-        first.answer(Ok(Answer::text("1")));
+        first.respond(Ok(Response::text("1")));
         queue.ready().await;
         assert_eq!(taken(&queue), ["1", "2"]);
-        queue.push(Ok(Answer::text("4")));
+        queue.push(Ok(Response::text("4")));
         assert!(taken(&queue).is_empty());
         drop(third);
         queue.ready().await;
@@ -253,7 +253,7 @@ mod tests {
         let queue = ResponseQueue::default();
         let [first, second] = [queue.add(), queue.add()];
         assert!(!second.is_closed());
-        first.answer(Err(Error::NotLeader { leader: None }.into()));
+        first.respond(Err(Error::NotLeader { leader: None }.into()));
         assert!(second.is_closed() && queue.is_closed());
 
         let gone = ResponseQueue::default();
@@ -262,25 +262,25 @@ mod tests {
         assert!(slot.is_closed());
     }
 
-    fn refusal() -> CallResult {
+    fn rejection() -> CallResult {
         Err(Error::NotLeader { leader: None }.into())
     }
 
     /// The caller would send the write again.
     #[test]
     fn a_call_is_not_refused_if_one_behind_it_has_run() {
-        for outcome in [Ok(Answer::text("")), Err(Error::Unknown(String::new()).into())] {
+        for outcome in [Ok(Response::text("")), Err(Error::Unknown(String::new()).into())] {
             let (queue, mut taken) = (ResponseQueue::default(), Vec::new());
             let (read, write) = (queue.add(), queue.add());
-            read.answer(refusal());
-            queue.push(refusal());
-            queue.push(refusal());
+            read.respond(rejection());
+            queue.push(rejection());
+            queue.push(rejection());
             queue.take_ready(&mut taken);
             assert!(taken.is_empty(), "the outcome of the write is not known");
-            write.answer(outcome.clone());
+            write.respond(outcome.clone());
             queue.take_ready(&mut taken);
             assert!(matches!(taken[0], Err(Failure { error: Error::Overloaded(_), .. })));
-            assert_eq!(taken[1..], [outcome, refusal()]);
+            assert_eq!(taken[1..], [outcome, rejection()]);
         }
     }
 

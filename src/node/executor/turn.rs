@@ -25,7 +25,7 @@ use super::pool::stopwatch::Stopwatch;
 use super::pool::{Lane, threads};
 use super::proposals::{TURN_TIME_MAX, TurnProposals};
 use super::request::{QueuedRequest, Unconfirmed};
-use super::suspended::{fetches, rehearsals};
+use super::suspended::{fetches, prefetch};
 use super::trace::Stage;
 use super::turn_snapshot::TurnSnapshot;
 
@@ -140,7 +140,7 @@ impl Turn<'_> {
     fn run(&mut self) -> Ended {
         let begun = Instant::now();
         let Some(term) = *self.executor.ready.borrow() else {
-            self.queue.refuse_waiting();
+            self.queue.reject_waiting();
             return Ended::Here;
         };
         self.queue.shed(&self.executor.shedding);
@@ -199,7 +199,7 @@ impl Turn<'_> {
             self.queue.take(term, |queued| !self.is_for_this_lane(queued))
         {
             self.queue.return_overlay(overlay);
-            queued.answer(Err(full.into()));
+            queued.respond(Err(full.into()));
         }
         false
     }
@@ -213,7 +213,7 @@ impl Turn<'_> {
     ) {
         if snapshot.is_some() {
             // Only from the second request on: a turn with one request would fill the cache in vain.
-            overlay.share_setup();
+            overlay.share_call_cache();
         } else {
             match TurnSnapshot::of(self.queue.bucket, self.executor.state.view()) {
                 Ok(Some(found)) => {
@@ -224,11 +224,11 @@ impl Turn<'_> {
                 Ok(None) => {
                     let name = format!("bucket number {}", self.queue.bucket.0);
                     let missing = Err(Error::not_found(Missing::Bucket, name).into());
-                    return self.answer_read(term, queued, missing, Overlay::default());
+                    return self.respond_to_read(term, queued, missing, Overlay::default());
                 }
                 Err(error) => {
                     self.queue.return_overlay(overlay);
-                    return queued.answer(Err(error.into()));
+                    return queued.respond(Err(error.into()));
                 }
             }
         }
@@ -253,7 +253,7 @@ impl Turn<'_> {
             if queued.may_rehearse { memory_only(evaluate) } else { (evaluate(), false) };
         if has_missed {
             self.queue.return_overlay(evaluation.overlay);
-            return rehearsals::submit(executor, self.queue, queued);
+            return prefetch::submit(executor, self.queue, queued);
         }
         queued.reach(Stage::Ran);
         self.note_time(&queued, &stopwatch);
@@ -287,7 +287,7 @@ impl Turn<'_> {
             Output::Wrote(written, answer) => {
                 self.propose((queued, answer), written, wake, overlay)
             }
-            Output::Read(answer) => self.answer_read(term, queued, answer, overlay),
+            Output::Read(answer) => self.respond_to_read(term, queued, answer, overlay),
             Output::Suspended(work) => {
                 self.queue.return_overlay(overlay);
                 let passwords = &executor.passwords;
@@ -301,7 +301,7 @@ impl Turn<'_> {
             }
             Output::Refused(error) => {
                 self.queue.return_overlay(overlay);
-                queued.answer(Err(error.into()));
+                queued.respond(Err(error.into()));
             }
         }
     }
@@ -328,7 +328,7 @@ impl Turn<'_> {
             Ok(bytes) => bytes,
             Err(error) => {
                 self.queue.return_overlay(overlay);
-                return queued.answer(Err(error.into()));
+                return queued.respond(Err(error.into()));
             }
         };
         let id = written.command.id;
@@ -368,12 +368,18 @@ impl Turn<'_> {
     }
 
     /// Answers a request that wrote nothing: after the commands in flight, and after a read index.
-    fn answer_read(&self, term: u64, queued: QueuedRequest, answer: CallResult, overlay: Overlay) {
+    fn respond_to_read(
+        &self,
+        term: u64,
+        queued: QueuedRequest,
+        answer: CallResult,
+        overlay: Overlay,
+    ) {
         if answer.is_err() && mutant::is(Mutant::ErrorNotConfirmed) {
             self.queue.return_overlay(overlay);
-            return queued.answer(answer);
+            return queued.respond(answer);
         }
-        if let Some((queued, answer)) = self.queue.keep_answer(queued, answer, overlay) {
+        if let Some((queued, answer)) = self.queue.hold_response(queued, answer, overlay) {
             confirm(self.executor, Unconfirmed { term, queued, answer });
         }
     }
@@ -393,6 +399,6 @@ fn settle(
 fn confirm(executor: &Executor, unconfirmed: Unconfirmed) {
     if let Err(refused) = executor.unconfirmed.send(unconfirmed) {
         let gone = Error::Unknown("the node is shutting down".to_owned());
-        refused.0.queued.answer(Err(gone.into()));
+        refused.0.queued.respond(Err(gone.into()));
     }
 }

@@ -63,7 +63,7 @@ impl Group {
     ) -> CallResult {
         let Some(idempotency_key) = idempotency_key else { return Err(error.into()) };
         let mut directory = self.read_directory().await?;
-        idempotency::find_answer(&mut directory, &idempotency_key.in_directory(name.as_str()))?
+        idempotency::find_response(&mut directory, &idempotency_key.in_directory(name.as_str()))?
             .replay()?
             .ok_or(error.into())
     }
@@ -234,7 +234,7 @@ fn describe_failure(node: u64, run: FailedRun) -> ScriptFailure {
     let FailedRun { time, version, caller, request, problem } = run;
     let error = problem.to_string();
     let (status, traceback) = match problem {
-        Problem::RefusedWrites(status, _) => (status, None),
+        Problem::RejectedWrites(status, _) => (status, None),
         Problem::Error(error) => {
             let status =
                 if request.is_some() { 500 } else { ErrorCode::of(&error).status().as_u16() };

@@ -275,7 +275,7 @@ impl Group {
     /// Asks the other voters for their space while this node leads, and hands leadership on if only they have any.
     pub(super) async fn compare_disks(&self, rounds: &mut usize) -> Next {
         if self.leads() {
-            self.ask_for_space().await;
+            self.request_space().await;
             self.allow();
             // Not at once: a compaction takes space for a moment.
             *rounds = if self.disk_is_full() { *rounds + 1 } else { 0 };
@@ -288,7 +288,7 @@ impl Group {
         if self.disk_share() < NEAR { Next::Within(ASK_OFTEN) } else { Next::Interval }
     }
 
-    async fn ask_for_space(&self) {
+    async fn request_space(&self) {
         let voters = self.other_voters();
         let said = join_all(voters.iter().map(|voter| self.space_of(voter))).await;
         let now = Instant::now();
@@ -309,7 +309,7 @@ impl Group {
     async fn space_of(&self, voter: &MemberInfo) -> Option<(NodeId, u64)> {
         let peers = &self.0.host.peers;
         let ask = async {
-            match peers.ask_member::<_, u64>(voter, DISK, &()).await {
+            match peers.request_member::<_, u64>(voter, DISK, &()).await {
                 Ok(share) => Some(share),
                 // Version 0.1 does not know the question. It counts as having space if it is there.
                 Err(_) => peers.version_of_member(voter).await.ok().map(|_| ENOUGH),

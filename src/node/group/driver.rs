@@ -76,7 +76,7 @@ impl Group {
         let wakeups =
             stream::select(found.map(|bucket| (bucket, W::News::default())), wakeups).boxed();
         let group = self.clone();
-        let report = move |error: &Error| group.0.host.stop_if_damaged(error);
+        let report = move |error: &Error| group.0.host.stop_if_corrupt(error);
         run(wakeups, start, report, &self.0.host.clients).await;
     }
 
@@ -93,7 +93,7 @@ impl Group {
                     }
                     Ok(_) => {}
                     Err(error) => {
-                        group.0.host.stop_if_damaged(&error);
+                        group.0.host.stop_if_corrupt(&error);
                         is_complete = false;
                         // The scan can go on past a row that does not decode, but not past an error of the disk.
                         if !matches!(error, Error::Corrupt { what, .. } if what != DAMAGED) {

@@ -32,6 +32,6 @@ impl Group {
 
     /// Returns true unless this node is stopping, corrupt or removed.
     pub(crate) fn serves_streams(&self) -> bool {
-        !self.0.host.is_shutting_down() && self.damage().is_none() && !self.is_removed()
+        !self.0.host.is_shutting_down() && self.corruption().is_none() && !self.is_removed()
     }
 }

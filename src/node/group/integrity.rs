@@ -40,7 +40,7 @@ impl Group {
     }
 
     /// The reason why this node's data counts as damaged, if it does. No read is answered from it then.
-    pub fn damage(&self) -> Option<String> {
+    pub fn corruption(&self) -> Option<String> {
         // Each request asks, and taking the lock is a write that all cores would contend for.
         if self.0.never_damaged.as_ref().is_some_and(|seen| matches!(seen.has_changed(), Ok(false)))
         {
@@ -50,12 +50,12 @@ impl Group {
     }
 
     /// Waits until the data counts as damaged.
-    pub async fn damaged(&self) {
-        until_damaged_is(&mut self.0.damage.subscribe(), true).await;
+    pub async fn until_corrupt(&self) {
+        until_corrupt_is(&mut self.0.damage.subscribe(), true).await;
     }
 
     /// Sets that.
-    pub fn set_damage(&self, why: Option<String>) {
+    pub fn set_corruption(&self, why: Option<String>) {
         self.0.raft.keep_state_back(why.is_some());
         // Those who wait for a change break off what they copy.
         self.0.damage.send_if_modified(|damage| {
@@ -81,7 +81,7 @@ impl Group {
     }
 
     /// Checks the data at each mark, for as long as this node runs.
-    pub(super) async fn check_marks(self) {
+    pub(super) async fn check_scrub_markers(self) {
         let mut marks = self.0.raft.marked();
         let stop = StopOnDrop::default();
         while marks.changed().await.is_ok() {
@@ -90,7 +90,7 @@ impl Group {
                 && !self.0.host.is_shutting_down()
             {
                 tracing::warn!(target: "kvdb::group::integrity", %error, "the data could not be checked");
-                self.0.host.stop_if_damaged(&error);
+                self.0.host.stop_if_corrupt(&error);
             }
         }
     }
@@ -156,7 +156,7 @@ fn find_mismatch(view: &PacedView<'_>) -> Result<String> {
 }
 
 /// Waits until the data counts as damaged, or as sound.
-pub(super) async fn until_damaged_is(damage: &mut watch::Receiver<Option<String>>, damaged: bool) {
+pub(super) async fn until_corrupt_is(damage: &mut watch::Receiver<Option<String>>, damaged: bool) {
     if damage.wait_for(|damage| damage.is_some() == damaged).await.is_err() {
         // The node is gone.
         std::future::pending::<()>().await;

@@ -96,7 +96,7 @@ impl Group {
 
     /// Has every other member answer a client's request, which changes nothing. A member that does not answer in time
     /// gives an error.
-    pub async fn ask_others(&self, request: &Forwarded) -> Vec<Result<http::Response<Bytes>>> {
+    pub async fn request_others(&self, request: &Forwarded) -> Vec<Result<http::Response<Bytes>>> {
         let mut others = self.0.raft.members();
         others.retain(|member| member.id != self.0.host.identity.node_id);
         let ask = async |member: &MemberInfo| {
@@ -126,7 +126,7 @@ impl Group {
     }
 
     /// Asks the leader a question that changes nothing, for as long as it leads.
-    pub async fn ask_leader<Q: Serialize, A: DeserializeOwned>(
+    pub async fn request_leader<Q: Serialize, A: DeserializeOwned>(
         &self,
         path: &str,
         question: &Q,
@@ -134,7 +134,7 @@ impl Group {
         let leader = self.other_leader()?;
         tokio::select! {
             biased;
-            answer = self.0.host.peers.ask_member(&leader, path, question) => answer,
+            answer = self.0.host.peers.request_member(&leader, path, question) => answer,
             () = self.replaced(leader.id) => Err(Error::NotLeader { leader: None }),
         }
     }

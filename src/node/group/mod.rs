@@ -38,10 +38,11 @@ mod credentials;
 mod disk;
 pub(crate) mod driver;
 mod freshness;
-mod host;
 mod integrity;
 mod leader;
+mod maintenance;
 mod next_expiries;
+mod node_context;
 mod read;
 mod readiness;
 mod readonly;
@@ -50,7 +51,6 @@ mod sender;
 mod start;
 mod status;
 mod sweep;
-mod upkeep;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -70,25 +70,25 @@ use disk::Disk;
 pub use crate::executor::Fetcher;
 pub use disk::DISK;
 pub(crate) use freshness::STATE_AGE_MAX;
-pub use host::Host;
 pub use integrity::Check;
 pub use kvdb_replica::raft::{Change, Commit, Kind};
 pub use leader::Leader;
 pub(crate) use leader::api_member;
+pub use maintenance::TickRequest;
+pub use node_context::NodeContext;
 pub use read::{Consistency, READ_INDEX, ReadIndex};
 pub use readiness::{DISKS_FULL, NoWrites};
 pub use readonly::{DryRun, ViewRun};
 pub use runner::{Next, Round, RunOn, Runner};
 pub use sender::describe_response;
-pub use start::{refuse_lost_log, refuse_old_identity};
-pub use upkeep::TickRequest;
+pub use start::{reject_lost_log, reject_old_identity};
 
 /// A node's part in a Raft group. Cheap to clone.
 #[derive(Clone)]
 pub struct Group(Arc<Inner>);
 
 struct Inner {
-    host: Arc<Host>,
+    host: Arc<NodeContext>,
     log: LogStore,
     state: Arc<State>,
     raft: RaftGroup,
@@ -144,7 +144,7 @@ impl Group {
         self.0.executor.open_sends().finish(None).await
     }
 
-    pub(crate) fn host(&self) -> &Arc<Host> {
+    pub(crate) fn host(&self) -> &Arc<NodeContext> {
         &self.0.host
     }
 
@@ -166,12 +166,12 @@ impl Group {
     }
 
     /// Follows the reason why this node's data counts as corrupt.
-    pub(crate) fn follow_damage(&self) -> Receiver<Option<String>> {
+    pub(crate) fn follow_corruption(&self) -> Receiver<Option<String>> {
         self.0.damage.subscribe()
     }
 
     /// The number of times that this node has received a new copy of the data.
-    pub(crate) fn renewals(&self) -> u64 {
+    pub(crate) fn resyncs(&self) -> u64 {
         self.0.renewals.load(Ordering::Relaxed)
     }
 

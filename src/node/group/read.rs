@@ -66,12 +66,12 @@ impl Group {
         self.read_rows(bucket, |_| false).await
     }
 
-    /// The same for a caller that knows its rows. While an expiry is pending, `rehearse` must read all of them and return
+    /// The same for a caller that knows its rows. While an expiry is pending, `prefetch` must read all of them and return
     /// true, or else return false. If none of them has expired, the read needs no tick.
     pub async fn read_rows(
         &self,
         bucket: &BucketName,
-        rehearse: impl FnOnce(&mut Transaction) -> bool,
+        prefetch: impl FnOnce(&mut Transaction) -> bool,
     ) -> Result<Transaction> {
         let missing = || Error::not_found(Missing::Bucket, bucket.as_str());
         let (view, now) = self.linearizable_view().await?;
@@ -80,7 +80,7 @@ impl Group {
         {
             let mut txn = transaction::read_only(view, id, now)?.ok_or_else(missing)?;
             if !self.0.next_expiries.is_pending(&txn)?
-                || rehearse(&mut txn) && !txn.saw_pending_expiry()
+                || prefetch(&mut txn) && !txn.saw_pending_expiry()
             {
                 return Ok(txn);
             }
@@ -127,7 +127,7 @@ impl Group {
         &self,
         bucket: &BucketName,
         consistency: Consistency,
-        rehearse: impl FnOnce(&mut Transaction) -> bool,
+        prefetch: impl FnOnce(&mut Transaction) -> bool,
     ) -> Result<(Transaction, Option<Duration>)> {
         let Consistency { stale, min_revision } = consistency;
         if stale && mutant::is(Mutant::MinRevisionIgnored) {
@@ -140,7 +140,7 @@ impl Group {
             let (txn, age) = self.read_stale(bucket)?;
             return Ok((at_least(txn, min_revision)?, Some(age)));
         }
-        if let Ok(txn) = at_least(self.read_rows(bucket, rehearse).await?, min_revision) {
+        if let Ok(txn) = at_least(self.read_rows(bucket, prefetch).await?, min_revision) {
             return Ok((txn, None));
         }
         self.wait_for_revision(bucket, min_revision).boxed().await?;
@@ -246,7 +246,7 @@ impl Group {
             // is moved several times.
             return self.clone().take_view().boxed().await;
         }
-        self.0.views.ask(self, Group::take_view).await
+        self.0.views.request(self, Group::take_view).await
     }
 
     /// Takes a linearizable view that is not shared with other reads.
@@ -274,7 +274,7 @@ impl Group {
             // Raft shares it, with those that followers ask for.
             return self.clone().read_index().await;
         }
-        self.0.read_indexes.ask(self, Group::read_index).await
+        self.0.read_indexes.request(self, Group::read_index).await
     }
 
     /// Asks the leader, which may be this node, how far the log must be applied.
@@ -289,7 +289,7 @@ impl Group {
             let (index, _) = self.0.raft.read_index().await?;
             return Ok(ReadIndex { index, now: self.now_ms() });
         }
-        self.note_removal(self.ask_leader(READ_INDEX, &()).boxed().await)
+        self.note_removal(self.request_leader(READ_INDEX, &()).boxed().await)
     }
 
     /// Answers a member how far it must have applied the log. Membership is checked after the quorum has answered:

@@ -8,7 +8,7 @@ use kvdb_replica::raft::{Leadership, RaftGroup};
 use tokio::sync::watch;
 
 use super::Group;
-use super::integrity::until_damaged_is;
+use super::integrity::until_corrupt_is;
 
 /// Pause before something is tried again that an election settles.
 pub(super) const RETRY: Duration = Duration::from_millis(50);
@@ -73,7 +73,7 @@ impl Group {
                 "the clock of the leader, node {id}, is off: set it right"
             )));
         }
-        if self.damage().is_some() {
+        if self.corruption().is_some() {
             return Err(NoWrites::Other(format!(
                 "the data of the leader, node {id}, is corrupt: it hands over"
             )));
@@ -110,7 +110,7 @@ impl Signs {
     async fn become_good(&mut self) {
         while !self.are_good() {
             until_skewed_is(&mut self.skew, false).await;
-            until_damaged_is(&mut self.damage, false).await;
+            until_corrupt_is(&mut self.damage, false).await;
         }
     }
 
@@ -125,7 +125,7 @@ impl Signs {
                 biased;
                 _ = leadership.changed() => return None,
                 () = until_skewed_is(&mut self.skew, true) => return Some("its clock is off"),
-                () = until_damaged_is(&mut self.damage, true) => return Some("its data is damaged"),
+                () = until_corrupt_is(&mut self.damage, true) => return Some("its data is damaged"),
                 () = tokio::time::sleep(CHECK_EVERY) => {
                     if raft.quorum_age().is_some_and(|age| age > self.quorum_age_max) {
                         return Some("no quorum answers");

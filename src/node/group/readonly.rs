@@ -13,12 +13,12 @@ use kvdb_core::error::{Error, Failure, Result};
 use kvdb_core::kv::app::cache_rules;
 use kvdb_core::kv::jobs::{Job, JobId, JobInfo, JobSpec, references};
 use kvdb_core::kv::{
-    Answer, App, BucketId, BucketName, Credential, Grant, LineCost, Policy, Record, Role, Row,
+    App, BucketId, BucketName, Credential, Grant, LineCost, Policy, Record, Response, Role, Row,
     Script, ScriptMode, ScriptName, Secrets, Table, Transaction, grant, store,
 };
 use kvdb_engine::eval::{CallResult, Caller, LogKind, Logged, prepare};
 use kvdb_engine::script::{
-    self, CallKind, Entropy, Handoff, Inputs, PreparedCall, RefusedWrites, Report, ScriptCall,
+    self, CallKind, Entropy, Handoff, Inputs, PreparedCall, RejectedWrites, Report, ScriptCall,
 };
 use sha2::{Digest, Sha256};
 
@@ -30,7 +30,7 @@ pub struct DryRun {
     /// The bucket's revision that it ran on.
     pub revision: u64,
     /// The answer that the caller would have got.
-    pub result: Result<Answer>,
+    pub result: Result<Response>,
     /// Keys that it read, in the order of the first time.
     pub reads: Vec<Bytes>,
     /// Keys that it would have written, in byte order, with their values; `None` where removed.
@@ -42,7 +42,7 @@ pub struct DryRun {
     /// The lines that it logged.
     pub log: Vec<String>,
     /// The writes that it was refused.
-    pub refused_writes: RefusedWrites,
+    pub refused_writes: RejectedWrites,
     pub cost: script::Cost,
     /// Its most expensive lines.
     pub lines: Vec<LineCost>,
@@ -173,7 +173,7 @@ impl Group {
         ViewRun {
             bucket,
             result: result
-                .map(|answer| Answer { revision, ..answer })
+                .map(|answer| Response { revision, ..answer })
                 .map_err(|error| Failure::at(revision, error)),
             watched: if let Some(Handoff::Watch(prefix)) = handoff { Some(prefix) } else { None },
             inputs: observed.inputs,

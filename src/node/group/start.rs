@@ -23,7 +23,7 @@ use super::disk::Disk;
 use super::readiness::{RETRY, Signs, keep_ready_term};
 use super::runner::{Next, RunOn, Runner};
 use super::sender::Sender;
-use super::{Group, Host, Inner, READ_INDEX};
+use super::{Group, Inner, NodeContext, READ_INDEX};
 use crate::config::{Config, Task, available_memory};
 use crate::executor::{self, Executor, Fetcher, Readers};
 
@@ -41,7 +41,7 @@ impl Group {
         data: &DataDir,
         identity: &Identity,
         connector: Arc<Connector>,
-        host: Arc<Host>,
+        host: Arc<NodeContext>,
     ) -> Result<Self> {
         let state = Arc::new(open_state(config, data)?);
         let log = open_log(data, &state, identity)?;
@@ -49,7 +49,7 @@ impl Group {
         let timing = timing(config);
         let raft = RaftGroup::start(&timing, connector, log.clone(), machine, data.incoming());
         let raft = raft.await?;
-        let damage = data.damage()?;
+        let damage = data.corruption()?;
         raft.keep_state_back(damage.is_some());
         let (ready, ready_term) = watch::channel(None);
         let damage = watch::Sender::new(damage);
@@ -138,7 +138,7 @@ impl Group {
             group.compare_disks(rounds).boxed()
         });
         tasks.spawn(Task::Compaction, AnyNode, |group, index| group.free_space(index).boxed());
-        tokio::spawn(self.clone().check_marks());
+        tokio::spawn(self.clone().check_scrub_markers());
         // These release clients, and must also run while Raft's thread hangs.
         let _clients = self.0.host.clients.enter();
         self.0.executor.start_timeouts();
@@ -181,7 +181,7 @@ impl Group {
 
     /// Asks a member whether this node was removed. Nothing changes unless that member is the leader.
     pub async fn check_removal(&self, member: &MemberInfo) {
-        let _ = self.note_removal(self.0.host.peers.ask_member(member, READ_INDEX, &()).await);
+        let _ = self.note_removal(self.0.host.peers.request_member(member, READ_INDEX, &()).await);
     }
 
     /// Stops the executor and Raft, and writes the state out so that the next start is quick. To be called once no
@@ -204,7 +204,7 @@ impl Group {
 }
 
 /// Refuses an identity from before this node joined its cluster, as from an old copy: only a member writes a log.
-pub fn refuse_old_identity(identity: &Identity, log: &LogStore) -> Result<()> {
+pub fn reject_old_identity(identity: &Identity, log: &LogStore) -> Result<()> {
     if identity.cluster_id.is_none() && !identity.founding && !log.is_empty()? {
         let detail = "it names no cluster, and the log is that of a member: an old copy?";
         return Err(Error::corrupt("IDENTITY", detail));
@@ -213,7 +213,7 @@ pub fn refuse_old_identity(identity: &Identity, log: &LogStore) -> Result<()> {
 }
 
 /// Refuses a state whose log is gone. The log had the node's votes, too: without them it could vote twice in a term.
-pub fn refuse_lost_log(state: &State, log: &LogStore) -> Result<()> {
+pub fn reject_lost_log(state: &State, log: &LogStore) -> Result<()> {
     let applied = applied_index(&*state.view())?;
     if applied > 0 && log.is_empty()? {
         let detail = format!("it is empty, and the state is that after entry {applied}");
@@ -224,8 +224,8 @@ pub fn refuse_lost_log(state: &State, log: &LogStore) -> Result<()> {
 
 fn open_log(data: &DataDir, state: &State, identity: &Identity) -> Result<LogStore> {
     let log = LogStore::open(&data.log())?;
-    refuse_lost_log(state, &log)?;
-    refuse_old_identity(identity, &log)?;
+    reject_lost_log(state, &log)?;
+    reject_old_identity(identity, &log)?;
     Ok(log)
 }
 
@@ -252,7 +252,7 @@ fn timing(config: &Config) -> Timing {
     }
 }
 
-fn settings(config: &Config, host: &Host, fetcher: Fetcher) -> executor::Settings {
+fn settings(config: &Config, host: &NodeContext, fetcher: Fetcher) -> executor::Settings {
     executor::Settings {
         threads: config.executor_threads,
         slow_max: SLOW_SCRIPTS_MAX,

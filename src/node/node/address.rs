@@ -92,7 +92,8 @@ async fn tell(node: &Node, hello: &Hello, join: &[String]) -> Result<()> {
     let mut addresses: BTreeSet<String> = known.map(|member| member.peer.peer_addr).collect();
     let is_alone = addresses.is_empty();
     addresses.extend(join.iter().filter(|address| **address != hello.peer_addr).cloned());
-    let ask = async |address: &String| node.0.host.peers.ask::<_, ()>(address, MOVED, hello).await;
+    let ask =
+        async |address: &String| node.0.host.peers.request::<_, ()>(address, MOVED, hello).await;
     // Some may be gone, or not there yet: one that has reached this node is enough.
     let answers = join_all(addresses.iter().map(ask)).await;
     if let Some(why) = answers
@@ -129,7 +130,7 @@ pub(super) async fn note_move(node: &Node, hello: Hello) -> Result<()> {
     if recorded == moved {
         return Ok(());
     }
-    let old = node.0.host.peers.ask::<_, Hello>(&recorded.peer_addr, HELLO, &());
+    let old = node.0.host.peers.request::<_, Hello>(&recorded.peer_addr, HELLO, &());
     if let Ok(Ok(live)) =
         tokio::time::timeout(node.group().raft().with_distance(OLD_ADDRESS_TIMEOUT), old).await
         && peer(live) == recorded
@@ -140,7 +141,7 @@ pub(super) async fn note_move(node: &Node, hello: Hello) -> Result<()> {
         )));
     }
     // A wrong option must not cut a member off.
-    let found: Hello = node.0.host.peers.ask(&moved.peer_addr, HELLO, &()).await?;
+    let found: Hello = node.0.host.peers.request(&moved.peer_addr, HELLO, &()).await?;
     if found.instance != moved.instance {
         return Err(Error::Conflict(format!(
             "another node than {id} answers at {}",

@@ -28,7 +28,7 @@ impl Node {
 
     /// Returns true if this node's clock is good, and that of a member is too far from the voters' median.
     pub(super) async fn has_wrong_clock(&self, member: &MemberInfo) -> bool {
-        let Some((_, other)) = ask(self, member).await else { return false };
+        let Some((_, other)) = poll(self, member).await else { return false };
         let (own, monotonic) = self.clock().read();
         let skew = self.clock_skew();
         let median = own.from(monotonic).time.saturating_sub(skew.offset_ms);
@@ -72,7 +72,7 @@ impl Rounds {
         let voters: Vec<_> =
             node.group().raft().members().into_iter().filter(|m| m.voter).collect();
         let others = voters.iter().filter(|voter| voter.id != own_id);
-        let said = join_all(others.map(|voter| ask(node, voter))).await;
+        let said = join_all(others.map(|voter| poll(node, voter))).await;
         let said: Vec<_> = said.into_iter().flatten().collect();
         let (_, monotonic) = node.clock().read();
         self.known.note(&said, monotonic);
@@ -138,9 +138,9 @@ impl Rounds {
 }
 
 /// Asks a voter for its clocks. Returns them as distances from this process's monotonic clock at half of the round trip.
-async fn ask(node: &Node, voter: &MemberInfo) -> Option<(NodeId, Clocks)> {
+async fn poll(node: &Node, voter: &MemberInfo) -> Option<(NodeId, Clocks)> {
     let (_, sent) = node.clock().read();
-    let asked = node.0.host.peers.ask_member::<_, Clocks>(voter, CLOCK, &());
+    let asked = node.0.host.peers.request_member::<_, Clocks>(voter, CLOCK, &());
     let answer = tokio::time::timeout(node.group().raft().with_distance(ASK_TIMEOUT), asked)
         .await
         .ok()?

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use kvdb_replica::peer::NodeId;
 
 use super::Node;
-use super::members::{SILENCE_MAX, ask_all};
+use super::members::{SILENCE_MAX, poll_all};
 use crate::group::Next;
 
 const LOG: &str = "kvdb::node::events";
@@ -20,7 +20,7 @@ const STARTING_FOR: Duration = Duration::from_secs(10);
 
 /// Polls all members, and logs what has changed.
 pub(super) async fn poll(node: &Node, events: &mut Events) -> Next {
-    ask_all(node).await;
+    poll_all(node).await;
     events.log(node);
     node.warn_of_lost_entries();
     node.warn_of_space_wait();

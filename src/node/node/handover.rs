@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use kvdb_replica::peer::NodeId;
 
 use super::Node;
-use super::members::ask_all;
+use super::members::poll_all;
 use super::peer_messages::Condition;
 use super::stall::STALLED_AFTER;
 use crate::group::Next;
@@ -116,11 +116,11 @@ impl Node {
 
     async fn poll_voters(&self) -> Vec<Voter> {
         let (raft, began) = (self.group().raft(), Instant::now());
-        ask_all(self).await;
+        poll_all(self).await;
         let others =
             raft.members().into_iter().filter(|member| member.voter && member.id != self.id());
         let describe = |id| {
-            let report = self.answer_of(id);
+            let report = self.last_response_of(id);
             let is_silent = report.as_ref().is_none_or(|report| report.at < began);
             let about = report.map(|report| report.about).unwrap_or_default();
             Voter {

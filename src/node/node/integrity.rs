@@ -92,10 +92,10 @@ pub(super) async fn check(node: &Node, schedule: &mut Schedule) -> Next {
     if hours > 0 && node.group().is_ready_leader() && Instant::now() >= schedule.next {
         schedule.next = next;
         // Another leader begins one if this fails.
-        let _ = node.group().raft().mark().await;
+        let _ = node.group().raft().scrub_marker().await;
     }
     node.judge();
-    if node.group().damage().is_some() && node.group().leads() {
+    if node.group().corruption().is_some() && node.group().leads() {
         node.clone().hand_over().await;
     }
     Next::Interval
@@ -107,7 +107,7 @@ impl Node {
         if self.0.renewing.load(Ordering::Relaxed) {
             return Some(DataState::Renewing);
         }
-        if self.group().damage().is_some() {
+        if self.group().corruption().is_some() {
             return Some(DataState::Damaged);
         }
         let judgement = self.0.judgement.lock();
@@ -129,7 +129,7 @@ impl Node {
         let answers: Vec<Option<About>> = members
             .iter()
             .filter(|member| member.voter && member.id != self.id())
-            .map(|voter| self.answer_of(voter.id).map(|answer| answer.about))
+            .map(|voter| self.last_response_of(voter.id).map(|answer| answer.about))
             .collect();
         let votes = members.iter().any(|member| member.voter && member.id == self.id());
         let others = answers.iter().map(|about| {
@@ -145,7 +145,7 @@ impl Node {
                 DataState::Sound
             }
             Verdict::Damaged(why) => {
-                self.note_damage(&why);
+                self.note_corruption(&why);
                 DataState::Damaged
             }
             Verdict::Unclear => {
@@ -189,7 +189,7 @@ impl Node {
         (judgement.index, judgement.state, judgement.stuck_since) = (check.index, state, None);
     }
 
-    fn note_damage(&self, why: &str) {
+    fn note_corruption(&self, why: &str) {
         tracing::error!(
             target: LOG,
             why,
@@ -197,15 +197,15 @@ impl Node {
         );
         self.delete_unfinished_base();
         // If the disk refuses even this, the next check finds it again.
-        if let Err(error) = self.0.stored_identity.data.set_damage(Some(why)) {
+        if let Err(error) = self.0.stored_identity.data.set_corruption(Some(why)) {
             tracing::error!(target: LOG, %error, "a restart will forget that the data is damaged");
         }
-        self.group().set_damage(Some(why.to_owned()));
+        self.group().set_corruption(Some(why.to_owned()));
     }
 
     /// Fails if a member's data is damaged: it would hand leadership on at once.
     pub fn check_sound(&self, id: NodeId) -> Result<()> {
-        match self.answer_of(id).and_then(|answer| answer.about.data) {
+        match self.last_response_of(id).and_then(|answer| answer.about.data) {
             Some(DataState::Damaged | DataState::Renewing) => Err(Error::Conflict(format!(
                 "the data of node {id} is corrupt, so it cannot lead: resync it with `kvdb cluster renew` first"
             ))),

@@ -65,12 +65,14 @@ async fn join_or_found(node: &Node, addresses: &[String]) -> Result<()> {
     let mut fresh = BTreeMap::new();
     let mut missing = None;
     for address in addresses {
-        match node.0.host.peers.ask::<_, Hello>(address, HELLO, &()).await {
-            Ok(hello) if hello.cluster_id.is_some() => match ask_to_join(node, &hello).await {
-                Ok(()) => return Ok(()),
-                Err(error @ Error::Conflict(_)) => return Err(error),
-                Err(error) => missing = Some(error),
-            },
+        match node.0.host.peers.request::<_, Hello>(address, HELLO, &()).await {
+            Ok(hello) if hello.cluster_id.is_some() => {
+                match request_admission(node, &hello).await {
+                    Ok(()) => return Ok(()),
+                    Err(error @ Error::Conflict(_)) => return Err(error),
+                    Err(error) => missing = Some(error),
+                }
+            }
             Ok(hello) => add_distinct(&mut fresh, address, hello)?,
             Err(error) => missing = Some(error),
         }
@@ -96,9 +98,9 @@ fn add_distinct(fresh: &mut BTreeMap<NodeId, Hello>, address: &str, hello: Hello
 }
 
 /// Asks for admission to the cluster of a member: the leader if the member knows it, else the member.
-async fn ask_to_join(node: &Node, member: &Hello) -> Result<()> {
+async fn request_admission(node: &Node, member: &Hello) -> Result<()> {
     let address = member.leader_addr.as_ref().unwrap_or(&member.peer_addr);
-    let cluster_id: String = node.0.host.peers.ask(address, JOIN, &hello(node)).await?;
+    let cluster_id: String = node.0.host.peers.request(address, JOIN, &hello(node)).await?;
     adopt(node, &cluster_id)?;
     if node.0.wants_vote {
         tracing::info!(target: LOG, cluster_id, "joined as a learner; it becomes a voter once it has caught up");
@@ -116,7 +118,7 @@ pub(super) async fn check_early_removal(node: &Node) -> Next {
     }
     let Some(cluster_id) = node.0.host.identity.cluster_id() else { return Next::Interval };
     let hello_of = |address: String| async move {
-        let hello: Hello = node.0.host.peers.ask(&address, HELLO, &()).await.ok()?;
+        let hello: Hello = node.0.host.peers.request(&address, HELLO, &()).await.ok()?;
         (hello.cluster_id.as_deref() == Some(cluster_id)).then_some(hello)
     };
     for address in &node.0.join {
@@ -139,7 +141,7 @@ async fn found(node: &Node, addresses: &[String], hellos: BTreeMap<NodeId, Hello
     let mut voters: BTreeMap<_, _> =
         hellos.into_values().map(|hello| (hello.node_id, peer(hello))).chain([own]).collect();
     while voters.len() < addresses.len() {
-        match ask_all(node, addresses).await {
+        match poll_all(node, addresses).await {
             Ok(all) => voters = all,
             Err(error) => {
                 tracing::info!(target: LOG, reason = %error, "founding the cluster again");
@@ -191,10 +193,10 @@ async fn begin_with_newest_version(node: &Node) {
     );
 }
 
-async fn ask_all(node: &Node, addresses: &[String]) -> Result<BTreeMap<NodeId, Peer>> {
+async fn poll_all(node: &Node, addresses: &[String]) -> Result<BTreeMap<NodeId, Peer>> {
     let mut voters = BTreeMap::new();
     for address in addresses {
-        let hello: Hello = node.0.host.peers.ask(address, HELLO, &()).await?;
+        let hello: Hello = node.0.host.peers.request(address, HELLO, &()).await?;
         voters.insert(hello.node_id, peer(hello));
     }
     if voters.len() < addresses.len() {
@@ -212,7 +214,7 @@ async fn have_adopted(
     let others = voters.iter().filter(|(id, _)| **id != node.0.host.identity.node_id);
     for (_, Peer { peer_addr, .. }) in others {
         let id = cluster_id.to_owned();
-        while let Err(error) = node.0.host.peers.ask::<_, ()>(peer_addr, ADOPT, &id).await {
+        while let Err(error) = node.0.host.peers.request::<_, ()>(peer_addr, ADOPT, &id).await {
             if let Error::Conflict(reason) = error {
                 return Err(Error::Conflict(format!("{peer_addr}: {reason}")));
             }

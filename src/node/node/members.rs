@@ -23,21 +23,21 @@ pub(super) const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// The last answers of the members, this node's own among them.
 #[derive(Default)]
-pub(super) struct Answers {
+pub(super) struct LastResponses {
     first_asked: RwLock<BTreeMap<NodeId, Instant>>,
-    last: RwLock<BTreeMap<NodeId, Answer>>,
+    last: RwLock<BTreeMap<NodeId, LastResponse>>,
 }
 
 /// The last answer of a member.
 #[derive(Clone, Debug)]
-pub(super) struct Answer {
+pub(super) struct LastResponse {
     pub(super) at: Instant,
     pub(super) about: About,
     /// The time since which its log ends before an entry that it has acknowledged.
     reverted_since: Option<Instant>,
 }
 
-impl Answer {
+impl LastResponse {
     /// Returns true if the member has lost acknowledged entries. Its own figures may lag for a moment.
     pub(super) fn has_lost_entries(&self) -> bool {
         self.is_recent() && self.reverted_since.is_some_and(|since| self.at - since > REVERTED_FOR)
@@ -81,7 +81,7 @@ impl Node {
     }
 
     /// The last answer of a member.
-    pub(super) fn answer_of(&self, id: NodeId) -> Option<Answer> {
+    pub(super) fn last_response_of(&self, id: NodeId) -> Option<LastResponse> {
         self.0.answers.last.read().get(&id).cloned()
     }
 
@@ -90,14 +90,14 @@ impl Node {
         if id == self.id() {
             Some(self.about())
         } else {
-            self.answer_of(id).map(|answer| answer.about)
+            self.last_response_of(id).map(|answer| answer.about)
         }
     }
 
     /// Time since this node last heard from a member, be it an answer here or to Raft; `None` if it never did.
     pub(super) fn silence_of(&self, id: NodeId) -> Option<Duration> {
         let as_leader = self.group().raft().followers().get(&id).and_then(|member| member.silence);
-        let here = self.answer_of(id).map(|answer| answer.at.elapsed());
+        let here = self.last_response_of(id).map(|answer| answer.at.elapsed());
         as_leader.into_iter().chain(here).min()
     }
 
@@ -109,7 +109,7 @@ impl Node {
 }
 
 /// Asks all members once.
-pub(super) async fn ask_all(node: &Node) {
+pub(super) async fn poll_all(node: &Node) {
     let members = node.group().raft().members();
     node.0
         .answers
@@ -121,7 +121,7 @@ pub(super) async fn ask_all(node: &Node) {
     }
     // Stored as they arrive: they would grow old while a silent member times out.
     let poll = async |member: &MemberInfo| {
-        let answer = ask(node, member).await;
+        let answer = poll(node, member).await;
         let mut last = node.0.answers.last.write();
         last.extend(answer);
         let avoiding = last.iter().filter(|(_, answer)| answer.about.condition.avoids_leading);
@@ -131,19 +131,19 @@ pub(super) async fn ask_all(node: &Node) {
     node.0.answers.last.write().retain(|id, _| members.iter().any(|member| member.id == *id));
 }
 
-async fn ask(node: &Node, member: &MemberInfo) -> Option<(NodeId, Answer)> {
+async fn poll(node: &Node, member: &MemberInfo) -> Option<(NodeId, LastResponse)> {
     let peers = &node.0.host.peers;
     let acknowledged = node.group().raft().acknowledged_by(member.id);
     let asked = async {
         if member.id == node.0.host.identity.node_id {
             return Some(node.about());
         }
-        match peers.ask_member::<_, String>(member, ABOUT, &()).await {
+        match peers.request_member::<_, String>(member, ABOUT, &()).await {
             Ok(json) => Some(About::parse(&json)),
             // A node of version 0.1 does not know the question, but tells who it is. Another node may answer there: one that
             // lost its disk, for instance.
             Err(_) => {
-                let hello: Hello = peers.ask_member(member, HELLO, &()).await.ok()?;
+                let hello: Hello = peers.request_member(member, HELLO, &()).await.ok()?;
                 let is_member = hello.instance == member.peer.instance
                     && hello.cluster_id.as_deref() == node.0.host.identity.cluster_id();
                 is_member.then(About::default)
@@ -157,11 +157,12 @@ async fn ask(node: &Node, member: &MemberInfo) -> Option<(NodeId, Answer)> {
     if !about.condition.is_reported {
         about.condition = node.measure_condition(member).await;
     }
-    let before = node.answer_of(member.id).filter(|before| before.about.last_log_index == last);
+    let before =
+        node.last_response_of(member.id).filter(|before| before.about.last_log_index == last);
     let reverted_since = (last.is_some() && last < acknowledged)
         .then(|| before.and_then(|before| before.reverted_since).unwrap_or(at));
     if let (Some(own), Some(other)) = (&mut *node.0.backup.lock(), &about.backup) {
         own.merge(other, node.0.host.clock.now_ms());
     }
-    Some((member.id, Answer { at, about, reverted_since }))
+    Some((member.id, LastResponse { at, about, reverted_since }))
 }

@@ -21,7 +21,7 @@ mod peer_api;
 mod peer_messages;
 mod quorum;
 mod recovery;
-mod renewal;
+mod resync;
 mod stall;
 mod start;
 mod status;
@@ -46,7 +46,7 @@ use kvdb_core::kv::{BucketName, Credential, grant};
 use kvdb_core::progress::Progress;
 use kvdb_replica::peer::{ForwardTarget, HELLO, NodeId, check_recent};
 
-use crate::group::{Group, Host, Leader};
+use crate::group::{Group, Leader, NodeContext};
 use crate::services::Services;
 pub use crate::services::Stepped;
 use admin_key::AdminKeys;
@@ -55,7 +55,7 @@ use backup_record::BackupRecord;
 pub use health::HEALTH_KINDS;
 use identity::StoredIdentity;
 pub use kvdb_replica::storage::open_files_max;
-use peer_messages::{ADOPT, Hello, TICKET, TicketAnswer, TicketRequest};
+use peer_messages::{ADOPT, Hello, TICKET, TicketRequest, TicketResponse};
 pub use recovery::{Force, found_restored, prepare_data};
 pub use start::Environment;
 use tickets::Tickets;
@@ -65,7 +65,7 @@ use tickets::Tickets;
 pub struct Node(Arc<Inner>);
 
 struct Inner {
-    host: Arc<Host>,
+    host: Arc<NodeContext>,
     group: Group,
     services: Services,
     stored_identity: Arc<StoredIdentity>,
@@ -92,7 +92,7 @@ struct Inner {
     /// True once this node has applied what the leader had when it entered.
     caught_up: AtomicBool,
     /// The last answers of the members about themselves.
-    answers: members::Answers,
+    answers: members::LastResponses,
     /// The state of the backup, if this node keeps one.
     backup: Mutex<Option<BackupRecord>>,
     /// The current warnings, by kind.
@@ -148,7 +148,7 @@ impl Node {
             bucket: bucket.clone(),
             credential: credential.clone(),
         };
-        let answer: TicketAnswer = self.group().ask_leader(TICKET, &request).await?;
+        let answer: TicketResponse = self.group().request_leader(TICKET, &request).await?;
         answer.into()
     }
 
@@ -191,12 +191,12 @@ impl Node {
         let missing =
             |e| Error::Conflict(format!("no node to add at {peer_addr}: start it first ({e})"));
         let peers = &self.0.host.peers;
-        let hello: Hello = peers.ask(peer_addr, HELLO, &()).await.map_err(missing)?;
+        let hello: Hello = peers.request(peer_addr, HELLO, &()).await.map_err(missing)?;
         let version = peers.version_at(peer_addr).await.map_err(missing)?;
         check_recent(version, self.0.host.identity.cluster_version())
             .map_err(|error| Error::Conflict(error.to_string()))?;
         let cluster_id = join::admit(self, hello).await?;
-        let adopted = self.0.host.peers.ask(peer_addr, ADOPT, &cluster_id).await;
+        let adopted = self.0.host.peers.request(peer_addr, ADOPT, &cluster_id).await;
         adopted.map_err(|e| Error::Unknown(format!("{peer_addr} is a learner, but is gone: {e}")))
     }
 
@@ -208,7 +208,7 @@ impl Node {
             && !self.group().is_removed()
             && !self.group().is_behind()
             && self.disk_stall().is_none()
-            && self.group().damage().is_none()
+            && self.group().corruption().is_none()
     }
 
     /// Returns true once the node was told to stop. It still serves requests then.
@@ -228,7 +228,7 @@ impl Node {
     }
 
     /// Ends this node if an error shows that its disk is damaged.
-    pub fn stop_if_damaged(&self, error: &Error) {
-        self.0.host.stop_if_damaged(error);
+    pub fn stop_if_corrupt(&self, error: &Error) {
+        self.0.host.stop_if_corrupt(error);
     }
 }

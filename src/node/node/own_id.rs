@@ -58,7 +58,7 @@ pub(super) async fn choose(data: &DataDir, config: &Config) -> Result<NodeId> {
         }
         let mut refused = None;
         for address in addresses {
-            match peers.ask(&address, DRAW, &()).await {
+            match peers.request(&address, DRAW, &()).await {
                 Ok(id) => {
                     tracing::info!(target: "kvdb::node::own_id", node = id, "the cluster gave this node an id");
                     return Ok(id);
@@ -92,7 +92,7 @@ pub(super) fn stranger(
 pub(super) async fn introductions(peers: &PeerClient, config: &Config) -> Vec<Hello> {
     let others = config.join().iter().filter(|address| *address != config.peer_advertise());
     let ask = async |address: &String| {
-        let asked = peers.ask::<_, Hello>(address, HELLO, &());
+        let asked = peers.request::<_, Hello>(address, HELLO, &());
         tokio::time::timeout(ASK_TIMEOUT, asked).await.ok()?.ok()
     };
     join_all(others.map(ask)).await.into_iter().flatten().collect()

@@ -29,13 +29,14 @@ use http::HeaderMap;
 use kvdb_core::encoding;
 use kvdb_core::error::{Error, Result};
 use kvdb_replica::peer::{
-    FORWARD_STREAM, ForwardTarget, HELLO, PeerResponse, answer_forwarded, answer_stream,
-    authenticate, encode_answer,
+    FORWARD_STREAM, ForwardTarget, HELLO, PeerResponse, authenticate, encode_response,
+    serve_forwarded, serve_stream,
 };
 use serde::de::DeserializeOwned;
 
 use super::peer_messages::{
-    ABOUT, ADOPT, CLOCK, DRAW, Hello, JOIN, MOVED, RAISE, TICKET, TicketAnswer, TicketRequest, VOTE,
+    ABOUT, ADOPT, CLOCK, DRAW, Hello, JOIN, MOVED, RAISE, TICKET, TicketRequest, TicketResponse,
+    VOTE,
 };
 use super::{Node, address, join, own_id};
 use crate::group::{DISK, READ_INDEX, ReadIndex};
@@ -94,12 +95,12 @@ impl Node {
 
 async fn hello(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> PeerResponse {
     let (): () = node.decode_from_stranger(&headers, &body)?;
-    encode_answer(Ok(join::hello(&node)))
+    encode_response(Ok(join::hello(&node)))
 }
 
 async fn adopt(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> PeerResponse {
     let cluster_id: String = node.decode_from_stranger(&headers, &body)?;
-    encode_answer(join::adopt(&node, &cluster_id))
+    encode_response(join::adopt(&node, &cluster_id))
 }
 
 async fn admit(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> PeerResponse {
@@ -114,61 +115,61 @@ async fn admit(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> Pee
     if let Err(Error::Conflict(reason)) = &admitted {
         tracing::warn!(target: "kvdb::node::peer_api", node = id, peer_addr, reason, "refused to let a node in");
     }
-    encode_answer(admitted)
+    encode_response(admitted)
 }
 
 async fn draw(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> PeerResponse {
     let (): () = node.decode_from_stranger(&headers, &body)?;
-    encode_answer(own_id::draw(&node).await)
+    encode_response(own_id::draw(&node).await)
 }
 
 async fn vote(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> PeerResponse {
     let from = node.0.host.identity.check_member(&headers)?;
     let (): () = encoding::decode("peer request", &body)?;
-    encode_answer(node.group().raft().promote_successor(from).await)
+    encode_response(node.group().raft().promote_successor(from).await)
 }
 
 async fn moved(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> PeerResponse {
     let hello = node.decode_from_stranger(&headers, &body)?;
-    encode_answer(address::note_move(&node, hello).await)
+    encode_response(address::note_move(&node, hello).await)
 }
 
 async fn raise(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> PeerResponse {
     let to = node.decode_from_member(&headers, &body)?;
-    encode_answer(node.raise_own_version(to).await)
+    encode_response(node.raise_own_version(to).await)
 }
 
 async fn read_index(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> PeerResponse {
     if let Err(error) = node.0.host.identity.check_version(&headers) {
         // Older binaries log the reason only if it comes as an answer.
-        return encode_answer(Err::<ReadIndex, _>(error));
+        return encode_response(Err::<ReadIndex, _>(error));
     }
     let from = node.0.host.identity.check_member(&headers)?;
     let (): () = encoding::decode("peer request", &body)?;
-    encode_answer(node.group().read_index_for(from).await)
+    encode_response(node.group().read_index_for(from).await)
 }
 
 async fn clock(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> PeerResponse {
     let (): () = node.decode_from_member(&headers, &body)?;
-    encode_answer(Ok(node.clock().read().0))
+    encode_response(Ok(node.clock().read().0))
 }
 
 async fn about(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> PeerResponse {
     let (): () = node.decode_from_member(&headers, &body)?;
     let json = serde_json::to_string(&node.about());
-    encode_answer(json.map_err(|error| Error::Internal(format!("about this node: {error}"))))
+    encode_response(json.map_err(|error| Error::Internal(format!("about this node: {error}"))))
 }
 
 async fn disk(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> PeerResponse {
     let (): () = node.decode_from_member(&headers, &body)?;
-    encode_answer(Ok(node.group().disk_share()))
+    encode_response(Ok(node.group().disk_share()))
 }
 
 async fn tick(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> PeerResponse {
     let request = node.decode_from_member(&headers, &body)?;
     let ticked = node.group().own_tick(request).await;
-    ticked.as_ref().inspect_err(|error| node.stop_if_damaged(error)).ok();
-    encode_answer(ticked)
+    ticked.as_ref().inspect_err(|error| node.stop_if_corrupt(error)).ok();
+    encode_response(ticked)
 }
 
 async fn ticket(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> PeerResponse {
@@ -178,16 +179,16 @@ async fn ticket(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> Pe
     let issue = async move {
         let ticket = node.issue_own_ticket(&bucket, &method, &path_and_query, &credential).await;
         // The HTTP interface, which looks at the errors of calls, does not see this one.
-        ticket.as_ref().inspect_err(|failure| node.stop_if_damaged(&failure.error)).ok();
-        TicketAnswer::from(ticket)
+        ticket.as_ref().inspect_err(|failure| node.stop_if_corrupt(&failure.error)).ok();
+        TicketResponse::from(ticket)
     };
     // On the clients' runtime: it reads the bucket's state, and must not delay Raft.
     let ticket = clients.spawn(issue).await;
-    encode_answer(ticket.map_err(|_| Error::NoLeader("the node is shutting down".to_owned())))
+    encode_response(ticket.map_err(|_| Error::NoLeader("the node is shutting down".to_owned())))
 }
 
 async fn forwarded(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> PeerResponse {
-    answer_forwarded(node.target_for(&headers)?, &node.0.host.clients, &headers, body).await
+    serve_forwarded(node.target_for(&headers)?, &node.0.host.clients, &headers, body).await
 }
 
 async fn forwarded_stream(
@@ -195,5 +196,5 @@ async fn forwarded_stream(
     headers: HeaderMap,
     body: Body,
 ) -> PeerResponse {
-    Ok(Response::new(answer_stream(node.target_for(&headers)?, &node.0.host.clients, body)))
+    Ok(Response::new(serve_stream(node.target_for(&headers)?, &node.0.host.clients, body)))
 }

@@ -134,29 +134,29 @@ pub(super) struct TicketRequest {
 
 /// The leader's answer to it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) enum TicketAnswer {
+pub(super) enum TicketResponse {
     /// The ticket.
     Issued(String),
     /// The reason for which there is none, and the revision of the bucket at which that was judged.
     Refused { error: WireError, revision: Option<u64> },
 }
 
-impl From<std::result::Result<String, Failure>> for TicketAnswer {
+impl From<std::result::Result<String, Failure>> for TicketResponse {
     fn from(issued: std::result::Result<String, Failure>) -> Self {
         match issued {
-            Ok(ticket) => TicketAnswer::Issued(ticket),
+            Ok(ticket) => TicketResponse::Issued(ticket),
             Err(Failure { error, revision }) => {
-                TicketAnswer::Refused { error: error.into(), revision }
+                TicketResponse::Refused { error: error.into(), revision }
             }
         }
     }
 }
 
-impl From<TicketAnswer> for std::result::Result<String, Failure> {
-    fn from(answer: TicketAnswer) -> Self {
+impl From<TicketResponse> for std::result::Result<String, Failure> {
+    fn from(answer: TicketResponse) -> Self {
         match answer {
-            TicketAnswer::Issued(ticket) => Ok(ticket),
-            TicketAnswer::Refused { error, revision } => {
+            TicketResponse::Issued(ticket) => Ok(ticket),
+            TicketResponse::Refused { error, revision } => {
                 Err(Failure { error: error.into(), revision })
             }
         }

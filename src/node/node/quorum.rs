@@ -9,7 +9,7 @@ use kvdb_core::mutant::{self, Mutant};
 use kvdb_replica::peer::NodeId;
 
 use super::Node;
-use super::members::{Answer, SILENCE_MAX};
+use super::members::{LastResponse, SILENCE_MAX};
 use crate::group::{Leader, NoWrites};
 
 impl Node {
@@ -64,7 +64,7 @@ impl Node {
     }
 
     fn check_other_leader(&self, id: NodeId) -> std::result::Result<(), NoWrites> {
-        let Some(answer) = self.answer_of(id).filter(Answer::is_recent) else {
+        let Some(answer) = self.last_response_of(id).filter(LastResponse::is_recent) else {
             return Err(NoWrites::Other(format!(
                 "no quorum: the leader, node {id}, is silent, and no other can be elected: start the silent nodes, or \
                  mend the network between them"

@@ -24,7 +24,7 @@ use kvdb_replica::storage::{DataDir, Identity, State, Tuning, Workspace};
 use super::own_id;
 use super::peer_messages::Hello;
 use crate::config::Config;
-use crate::group::refuse_lost_log;
+use crate::group::reject_lost_log;
 
 const LOG: &str = "kvdb::node::recovery";
 /// The port for clients, if nothing else is said; that for nodes is the next.
@@ -62,7 +62,7 @@ pub async fn prepare_data(config: &Config, force: Option<Force>) -> Result<()> {
 }
 
 /// Fails if the cluster still has a leader: then nothing is lost, and two clusters would take writes.
-async fn refuse_majority(config: &Config, identity: &Identity) -> Result<()> {
+async fn reject_majority(config: &Config, identity: &Identity) -> Result<()> {
     let tls = config.load_peer_tls(identity.node_id)?;
     let Some(peers) = own_id::stranger(config, identity.node_id, tls)? else { return Ok(()) };
     for address in config.join().iter().filter(|address| *address != config.peer_advertise()) {
@@ -89,7 +89,7 @@ async fn refuse_majority(config: &Config, identity: &Identity) -> Result<()> {
 }
 
 /// Fails if the backup has entries after this node's last. An unreadable store does not prevent the recovery.
-async fn refuse_newer_backup(config: &Config, cluster: &str, last: u64) -> Result<()> {
+async fn reject_newer_backup(config: &Config, cluster: &str, last: u64) -> Result<()> {
     let Some(place) = &config.backup_to else { return Ok(()) };
     let keys = Keys::load(config.backup_key_file.as_deref())?;
     let end = async {
@@ -162,7 +162,7 @@ async fn force_new_cluster(config: &Config, data: &DataDir, force: Force) -> Res
             identity.node_id
         )));
     }
-    refuse_majority(config, &identity).await?;
+    reject_majority(config, &identity).await?;
     let peer = Peer {
         peer_addr: config.peer_advertise().to_owned(),
         url: config.advertise(),
@@ -170,10 +170,10 @@ async fn force_new_cluster(config: &Config, data: &DataDir, force: Force) -> Res
     };
     let (old, new) = (identity.cluster_id.clone().unwrap_or_default(), random_name());
     let (state, log) = (State::open(data, Tuning::default())?, LogStore::open(&data.log())?);
-    refuse_lost_log(&state, &log)?;
+    reject_lost_log(&state, &log)?;
     if !force.ignores_backup {
         let last = raft::applied_index(&*state.view())?.max(*log.appended().borrow());
-        refuse_newer_backup(config, &old, last).await?;
+        reject_newer_backup(config, &old, last).await?;
     }
     let identity = Identity { cluster_id: Some(new.clone()), founding: false, ..identity };
     data.set_identity(&identity)?;
@@ -187,9 +187,9 @@ async fn force_new_cluster(config: &Config, data: &DataDir, force: Force) -> Res
     state.close()?;
     log.close()?;
     data.set_forced(true)?;
-    if let Some(why) = data.damage()? {
+    if let Some(why) = data.corruption()? {
         tracing::warn!(target: LOG, why, "the data of this node is damaged, and now the only copy");
-        data.set_damage(None)?;
+        data.set_corruption(None)?;
     }
     tracing::warn!(
         target: LOG,

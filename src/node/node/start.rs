@@ -23,7 +23,7 @@ use super::{
     Inner, Node, address, backup, clock, events, integrity, join, members, own_id, peer_api, voting,
 };
 use crate::config::{Config, Task};
-use crate::group::{Group, Host, RunOn};
+use crate::group::{Group, NodeContext, RunOn};
 use crate::services::Services;
 
 /// The parts of a node that no option changes. `kvdb dev` and `kvdb test` replace them.
@@ -66,7 +66,7 @@ impl Node {
         }
         let connector = Arc::new(Connector::new(Arc::clone(&identity), tls.clone()));
         let (shutting_down, running) = watch::channel(false);
-        let host = Arc::new(Host {
+        let host = Arc::new(NodeContext {
             peers: PeerClient::new(Arc::clone(&connector))?,
             before_version: before_version(&stored_identity, &identity),
             identity,
@@ -105,7 +105,7 @@ impl Node {
             default_host: environment.default_host,
             forward_target: OnceLock::new(),
             caught_up: AtomicBool::new(false),
-            answers: members::Answers::default(),
+            answers: members::LastResponses::default(),
             backup: Mutex::default(),
             warnings: Mutex::default(),
             judgement: Mutex::default(),

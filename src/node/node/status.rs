@@ -39,7 +39,7 @@ impl Node {
             failed_jobs: status.leader.and_then(|id| self.report_of(id)?.failed_jobs),
             backup: self.backup(),
             warnings: self.0.warnings.lock().clone(),
-            renewal_failure: self.renewal_failure(),
+            renewal_failure: self.resync_failure(),
             members,
         }
     }

@@ -23,7 +23,7 @@ use tokio::runtime::Handle;
 use super::peer_messages::Hello;
 use super::*;
 use crate::config::{Config, Options, OwnId};
-use crate::group::{Consistency, refuse_lost_log, refuse_old_identity};
+use crate::group::{Consistency, reject_lost_log, reject_old_identity};
 
 const HOUR_MS: i64 = 3_600_000;
 
@@ -374,7 +374,7 @@ async fn state_without_a_log_is_refused() {
     let state = State::open(&data, Tuning::default()).unwrap();
     for _ in 0..2 {
         let log = LogStore::open(&data.log()).unwrap();
-        let refused = refuse_lost_log(&state, &log);
+        let refused = reject_lost_log(&state, &log);
         assert!(matches!(refused, Err(Error::Corrupt { what: "raft log", .. })), "{refused:?}");
         log.close().unwrap();
     }
@@ -388,8 +388,8 @@ async fn identity_of_before_the_cluster_is_refused() {
     eventually("ready", || node.is_ready()).await;
     let identity = node.stored_identity();
     let old = Identity { cluster_id: None, ..identity.clone() };
-    refuse_old_identity(&identity, node.group().log()).unwrap();
-    let refused = refuse_old_identity(&old, node.group().log());
+    reject_old_identity(&identity, node.group().log()).unwrap();
+    let refused = reject_old_identity(&old, node.group().log());
     assert!(matches!(refused, Err(Error::Corrupt { what: "IDENTITY", .. })), "{refused:?}");
     node.shutdown().await.unwrap();
 }
@@ -405,11 +405,11 @@ async fn garbage_from_a_peer_is_no_damage_of_this_node() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(&config(&dir, 1, &[free_address()]), Handle::current()).await.unwrap();
     eventually("ready", || node.is_ready()).await;
-    let answer = node.0.host.peers.ask::<_, Hello>(&address, "/peer/hello", &()).await;
+    let answer = node.0.host.peers.request::<_, Hello>(&address, "/peer/hello", &()).await;
     assert!(matches!(answer, Err(Error::NoLeader(_))), "{answer:?}");
-    node.stop_if_damaged(&Error::corrupt("peer answer", "checksum does not match"));
+    node.stop_if_corrupt(&Error::corrupt("peer answer", "checksum does not match"));
     assert!(node.is_ready(), "goes on");
-    node.stop_if_damaged(&Error::corrupt(
+    node.stop_if_corrupt(&Error::corrupt(
         kvdb_replica::storage::DAMAGED,
         "block checksum mismatch",
     ));

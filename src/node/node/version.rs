@@ -101,7 +101,7 @@ impl Node {
         }
         match self.group().leads() {
             true => self.raise_own_version(to).await?,
-            false => self.group().ask_leader(RAISE, &to).await?,
+            false => self.group().request_leader(RAISE, &to).await?,
         }
         // This node's own answers must have the new version from now on.
         self.group().linearizable_view().await.map(drop).map_err(|error| {

@@ -21,7 +21,7 @@ pub(super) async fn become_voter(node: Node) {
             }
             return;
         }
-        if let Err(error) = node.group().ask_leader::<_, ()>(VOTE, &()).await
+        if let Err(error) = node.group().request_leader::<_, ()>(VOTE, &()).await
             && asked % PER_LINE == PER_LINE - 1
         {
             tracing::info!(target: "kvdb::node::voting", reason = %error, "waiting to become a voter");

@@ -44,7 +44,7 @@ impl Node {
     /// The members that have lost entries which they acknowledged to this leader.
     pub(super) fn reverted_members(&self) -> Vec<NodeId> {
         let ids = self.group().raft().members().into_iter().map(|member| member.id);
-        ids.filter(|id| self.answer_of(*id).is_some_and(|answer| answer.has_lost_entries()))
+        ids.filter(|id| self.last_response_of(*id).is_some_and(|answer| answer.has_lost_entries()))
             .collect()
     }
 
@@ -122,8 +122,9 @@ impl Node {
     pub(super) async fn check_join(&self) -> Next {
         let Some(own) = self.0.host.identity.cluster_id() else { return Next::Interval };
         let others = self.0.join.iter().filter(|address| **address != self.0.peer_addr);
-        let requests: Vec<_> =
-            others.map(|address| self.0.host.peers.ask::<_, Hello>(address, HELLO, &())).collect();
+        let requests: Vec<_> = others
+            .map(|address| self.0.host.peers.request::<_, Hello>(address, HELLO, &()))
+            .collect();
         let mut hellos = join_all(requests).await.into_iter().flatten();
         let foreign = hellos.find(|hello| hello.cluster_id.as_deref().is_some_and(|id| id != own));
         let message = foreign.map(|Hello { peer_addr, .. }| {

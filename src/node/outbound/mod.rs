@@ -25,9 +25,9 @@ pub use self::relay::{Relay, Relayed};
 use kvdb_core::bucket_shares::BucketShares;
 use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::BucketId;
-use kvdb_core::kv::cause::{Cause, REQUEST_ID, TRACEPARENT};
 use kvdb_core::kv::jobs::{Endpoint, Response, Send};
 use kvdb_core::kv::limits::JOB_PAYLOAD_BYTES_MAX;
+use kvdb_core::kv::trace_context::{REQUEST_ID, TRACEPARENT, TraceContext};
 use kvdb_replica::dns::Names;
 pub use kvdb_replica::dns::Resolver;
 use kvdb_replica::tls::{self, ClientTls};
@@ -89,7 +89,7 @@ pub struct Attempt<'a> {
     /// The addresses of the cluster's members, as URLs or as `HOST:PORT`.
     pub members: Vec<String>,
     /// The client's request that caused this one.
-    pub cause: Option<Cause>,
+    pub cause: Option<TraceContext>,
 }
 
 /// The HTTP client of a node's jobs.

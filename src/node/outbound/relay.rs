@@ -177,7 +177,7 @@ impl Relay {
                     {
                         tokio::spawn(timeout(
                             DRAIN_TIME_MAX,
-                            pieces(body).all(|piece| async move { piece.is_ok() }),
+                            chunks(body).all(|piece| async move { piece.is_ok() }),
                         ));
                     }
                     return Ok(Relayed { response, silence });
@@ -276,13 +276,13 @@ fn request(
     }
     let start = async move {
         _ = timeout(CONTINUE_TIME_MAX, go_ahead.notified()).await;
-        pieces(body)
+        chunks(body)
     };
     *request.body_mut() = Body::from_stream(start.flatten_stream());
     Ok(request)
 }
 
-fn pieces(
+fn chunks(
     body: SharedBody,
 ) -> impl futures::Stream<Item = std::result::Result<bytes::Bytes, axum::Error>> {
     stream::poll_fn(move |context| body.lock().poll_next_unpin(context))

@@ -217,7 +217,7 @@ impl Backups {
         work: impl FnOnce(&mut dyn FnMut(Bytes) -> bool) -> Result<T> + Send + 'static,
     ) -> PartStream {
         let (parts, taken) = mpsc::channel(PARTS_MAX);
-        let (host, damage) = (self.group.host().clone(), self.group.follow_damage());
+        let (host, damage) = (self.group.host().clone(), self.group.follow_corruption());
         // A new copy of the data mends nothing that was copied before.
         let is_sound = move || damage.borrow().is_none() && !damage.has_changed().unwrap_or(false);
         tokio::task::spawn_blocking(move || {
@@ -233,7 +233,7 @@ impl Backups {
                     let _ = Handle::current().block_on(parts.reserve_many(PARTS_MAX));
                 }
                 Err(error) => {
-                    host.stop_if_damaged(&error);
+                    host.stop_if_corrupt(&error);
                     tracing::warn!(target: "kvdb::group::backup", %error, "a copy for a backup broke off");
                 }
             }

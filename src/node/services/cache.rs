@@ -15,7 +15,7 @@ use kvdb_core::encoding;
 use kvdb_core::error::Result;
 use kvdb_core::kv::app::cache_rules::{self, CacheRule};
 use kvdb_core::kv::read_log::{LoggingView, ReadLog};
-use kvdb_core::kv::{Answer, App, REFUSED_WRITES, ScriptName, Transaction};
+use kvdb_core::kv::{App, REFUSED_WRITES, Response, ScriptName, Transaction};
 use kvdb_core::mutant::{self, Mutant};
 use kvdb_engine::eval::{LogKind, Logged};
 use kvdb_engine::script::{AppRequest, HttpRequest, ScriptCall};
@@ -47,7 +47,7 @@ pub struct ResponseCache {
 }
 
 struct Entry {
-    answer: Answer,
+    answer: Response,
     route: Option<String>,
     reads: ReadLog,
     /// The times at which the response is the same.
@@ -147,7 +147,7 @@ impl ResponseCache {
         digest(&(
             "response",
             txn.bucket(),
-            self.group.renewals(),
+            self.group.resyncs(),
             method,
             path,
             headers,
@@ -170,7 +170,7 @@ impl ResponseCache {
         script.into_iter().for_each(|script| self.group.stats().count_hit(txn.bucket(), script));
         ViewRun::without_script(
             txn.bucket(),
-            Ok(Answer { revision: txn.read_revision(), ..entry.answer.clone() }),
+            Ok(Response { revision: txn.read_revision(), ..entry.answer.clone() }),
         )
     }
 
@@ -215,7 +215,7 @@ fn digest(parts: &impl Serialize) -> Result<Key> {
 }
 
 /// Fails with the reason if a replay of the response would differ from another run.
-fn check_storable(run: &ViewRun, answer: &Answer) -> std::result::Result<(), &'static str> {
+fn check_storable(run: &ViewRun, answer: &Response) -> std::result::Result<(), &'static str> {
     let has_header = |wanted| answer.headers.iter().any(|(name, _)| name == wanted);
     let reasons = [
         (run.inputs.is_live || run.watched.is_some(), "it is a live query or a watch"),
@@ -234,7 +234,7 @@ fn check_storable(run: &ViewRun, answer: &Answer) -> std::result::Result<(), &'s
 
 fn entry_of(
     run: &ViewRun,
-    answer: &Answer,
+    answer: &Response,
     call: &ScriptCall,
     now: u64,
     logging: &LoggingView,
@@ -246,7 +246,7 @@ fn entry_of(
     let end = reads.expires_at.into_iter().chain(run.inputs.changes_at).min().unwrap_or(u64::MAX);
     Ok(Arc::new(Entry {
         // The script's buffer may be much larger than its content.
-        answer: Answer { body: Bytes::copy_from_slice(&answer.body), ..answer.clone() },
+        answer: Response { body: Bytes::copy_from_slice(&answer.body), ..answer.clone() },
         route: call.request.route().map(str::to_owned),
         reads,
         valid: now..end,

@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use super::addresses::Addresses;
 use super::connector::Connector;
 use super::forward::{
-    FORWARD_TIMEOUT, Forwarded, copy_end_to_end, is_answer, outcome_unknown, write_headers,
+    FORWARD_TIMEOUT, Forwarded, copy_end_to_end, is_leader_response, outcome_unknown, write_headers,
 };
 use super::forward_stream::ForwardStreams;
 use super::identity::version_of;
@@ -55,7 +55,7 @@ impl PeerClient {
     }
 
     /// Asks the node that listens at an address. The two need only share the cluster secret.
-    pub async fn ask<Q: Serialize, A: DeserializeOwned>(
+    pub async fn request<Q: Serialize, A: DeserializeOwned>(
         &self,
         address: &str,
         path: &str,
@@ -76,7 +76,7 @@ impl PeerClient {
     }
 
     /// Asks a member of this node's cluster.
-    pub async fn ask_member<Q: Serialize, A: DeserializeOwned>(
+    pub async fn request_member<Q: Serialize, A: DeserializeOwned>(
         &self,
         member: &MemberInfo,
         path: &str,
@@ -106,13 +106,13 @@ impl PeerClient {
     pub async fn version_of_member(&self, member: &MemberInfo) -> Result<u32> {
         let MemberInfo { id, peer, .. } = member;
         let request = self.connector.post(&self.calls, *id, &peer.instance, HELLO).await?;
-        ask_version(request, &peer.peer_addr).await
+        request_version(request, &peer.peer_addr).await
     }
 
     /// Asks the node that listens at an address for its version.
     pub async fn version_at(&self, address: &str) -> Result<u32> {
         let request = self.connector.introduce(&self.introductions, address, HELLO).await?;
-        ask_version(request, address).await
+        request_version(request, address).await
     }
 
     /// Sends a client's whole request to the leader, once. [`Error::NoLeader`] means that the leader did not
@@ -145,7 +145,7 @@ impl PeerClient {
         let response = sent.await.map_err(|error| lost(&error))?;
         let (status, headers) = (response.status(), response.headers().clone());
         let body = response.bytes().await.map_err(|error| lost(&error))?;
-        if !is_answer(&headers) {
+        if !is_leader_response(&headers) {
             return Err(not_run(status));
         }
         let mut answer = http::Response::new(body);
@@ -176,7 +176,7 @@ async fn call<Q: Serialize, A: DeserializeOwned>(
 }
 
 /// Sends a node at an address a request to [`HELLO`], and returns its version.
-pub async fn ask_version(request: RequestBuilder, address: &str) -> Result<u32> {
+pub async fn request_version(request: RequestBuilder, address: &str) -> Result<u32> {
     // The introduction itself belongs to `node`.
     let request = request.timeout(CALL_TIMEOUT).body(encoding::encode(&())?);
     let response = request.send().await.map_err(|error| unreachable(address, &error))?;

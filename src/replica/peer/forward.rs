@@ -88,7 +88,7 @@ fn read(headers: &HeaderMap, body: Bytes) -> Result<Forwarded> {
 }
 
 /// Runs a forwarded request and marks its answer as one.
-pub async fn answer_forwarded(
+pub async fn serve_forwarded(
     target: ForwardTarget,
     clients: &Handle,
     headers: &HeaderMap,
@@ -107,7 +107,7 @@ pub async fn answer_forwarded(
 }
 
 /// Returns true for headers of an answer that the leader's HTTP interface made.
-pub(super) fn is_answer(headers: &HeaderMap) -> bool {
+pub(super) fn is_leader_response(headers: &HeaderMap) -> bool {
     headers.contains_key(ANSWERED)
 }
 

@@ -91,7 +91,7 @@ mod tests {
     use futures::StreamExt;
     use futures::executor::block_on;
     use futures::stream;
-    use kvdb_core::testing::{damage, damaged, fuzz};
+    use kvdb_core::testing::{corrupted, corruption, fuzz};
     use proptest::collection::vec;
     use proptest::prelude::*;
 
@@ -122,10 +122,10 @@ mod tests {
 
     #[test]
     fn fuzz_no_body_harms() {
-        let bodies = (vec(any::<String>(), 0..4), damage(4), 1usize..50);
-        fuzz(200, bodies, |(values, damage, size)| {
+        let bodies = (vec(any::<String>(), 0..4), corruption(4), 1usize..50);
+        fuzz(200, bodies, |(values, corruption, size)| {
             let body: Vec<Bytes> = values.iter().map(|value| frame(value).unwrap()).collect();
-            let harmed = damaged(body.concat(), &damage);
+            let harmed = corrupted(body.concat(), &corruption);
             let chunks = harmed.chunks(size).map(Bytes::copy_from_slice).collect();
             let ended = read(chunks);
             prop_assert!(ended.len() <= harmed.len() / LENGTH_BYTES + 1);

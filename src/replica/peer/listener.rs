@@ -94,14 +94,14 @@ impl Port {
     async fn serve(&self, stream: TcpStream, from: SocketAddr) {
         let forever = std::future::pending::<()>;
         let Some(keys) = &self.tls else {
-            return self.answer(stream, self.routes.clone(), forever()).await;
+            return self.respond(stream, self.routes.clone(), forever()).await;
         };
         if !begins_with_tls(&stream).await {
             let routes = match keys.takes_plain() {
                 true => self.routes.clone(),
-                false => Router::new().fallback(async move || refuse_plain(from)),
+                false => Router::new().fallback(async move || reject_plain(from)),
             };
-            return self.answer(stream, routes, forever()).await;
+            return self.respond(stream, routes, forever()).await;
         }
         match keys.accept(stream, HANDSHAKE_TIME).await {
             Ok(accepted) => {
@@ -115,7 +115,7 @@ impl Port {
                         () = is_wrong.notified() => {}
                     }
                 };
-                self.answer(stream, self.routes.clone().layer(Extension(sender)), over).await;
+                self.respond(stream, self.routes.clone().layer(Extension(sender)), over).await;
             }
             Err(why) => warn(from, why),
         }
@@ -123,7 +123,7 @@ impl Port {
 
     /// Answers requests until the connection ends, or until `over` does. Then the peer makes a new connection, with the
     /// certificate that it has by then.
-    async fn answer<S>(&self, stream: S, routes: Router, over: impl Future<Output = ()>)
+    async fn respond<S>(&self, stream: S, routes: Router, over: impl Future<Output = ()>)
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
@@ -142,7 +142,7 @@ impl Port {
 }
 
 /// The answer to a request without TLS, if the node takes none.
-fn refuse_plain(from: SocketAddr) -> (StatusCode, &'static str) {
+fn reject_plain(from: SocketAddr) -> (StatusCode, &'static str) {
     warn(from, "it speaks without TLS: give that node --peer-tls-ca");
     let text = "this node speaks only TLS to its peers: give the sender --peer-tls-ca";
     (StatusCode::UPGRADE_REQUIRED, text)
@@ -210,18 +210,18 @@ pub async fn authenticate(
 }
 
 /// A response to a peer, or the reason for a refusal.
-pub type PeerResponse = std::result::Result<Response, Refusal>;
+pub type PeerResponse = std::result::Result<Response, Rejection>;
 
 /// An error as a peer sees it. Peers act on the status; the text is for their log.
-pub struct Refusal(Error);
+pub struct Rejection(Error);
 
-impl From<Error> for Refusal {
+impl From<Error> for Rejection {
     fn from(error: Error) -> Self {
-        Refusal(error)
+        Rejection(error)
     }
 }
 
-impl IntoResponse for Refusal {
+impl IntoResponse for Rejection {
     fn into_response(self) -> Response {
         let status = match self.0 {
             Error::Unauthorized(_) => StatusCode::UNAUTHORIZED,
@@ -236,7 +236,7 @@ impl IntoResponse for Refusal {
 
 /// Encodes a result for [`PeerClient`](super::PeerClient): an error travels as a value, so that the caller can
 /// act on its kind.
-pub fn encode_answer<T: Serialize>(result: Result<T>) -> PeerResponse {
+pub fn encode_response<T: Serialize>(result: Result<T>) -> PeerResponse {
     let result = result.map_err(WireError::from);
     Ok(encoding::encode(&result)?.into_response())
 }

@@ -25,12 +25,12 @@ mod member;
 mod wire_error;
 
 pub use addresses::Addresses;
-pub use client::{HELLO, PeerClient, ask_version};
+pub use client::{HELLO, PeerClient, request_version};
 pub use connector::{CONNECT_TIMEOUT, Connector};
-pub use forward::{ForwardTarget, Forwarded, answer_forwarded};
-pub use forward_stream::{FORWARD_STREAM, answer_stream};
+pub use forward::{ForwardTarget, Forwarded, serve_forwarded};
+pub use forward_stream::{FORWARD_STREAM, serve_stream};
 pub use frame::{Frames, frame};
 pub use identity::{PeerIdentity, check_recent};
-pub use listener::{PeerResponse, Refusal, authenticate, encode_answer, listen};
+pub use listener::{PeerResponse, Rejection, authenticate, encode_response, listen};
 pub use member::{MemberInfo, NodeId, Peer};
 pub use wire_error::WireError;

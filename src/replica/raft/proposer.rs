@@ -165,7 +165,7 @@ mod tests {
     use crate::raft::types::TypeConfig;
 
     /// A refusal that names a leader. The tests use its id to tell the results apart.
-    fn refused(leader: u64) -> Result<WriteResult, Infallible> {
+    fn rejected(leader: u64) -> Result<WriteResult, Infallible> {
         let to: ForwardToLeader<TypeConfig> =
             ForwardToLeader { leader_id: Some(leader), ..ForwardToLeader::empty() };
         Ok(Err(ClientWriteError::ForwardToLeader(to)))
@@ -185,7 +185,7 @@ mod tests {
         let mut proposals = 0..9;
         for chunk in [1, 3, 2] {
             for proposal in proposals.by_ref().take(chunk) {
-                results.unbounded_send(refused(proposal)).unwrap();
+                results.unbounded_send(rejected(proposal)).unwrap();
             }
             for _ in 0..chunk {
                 let (proposal, outcome) = outcomes.next().await.unwrap();

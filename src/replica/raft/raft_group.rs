@@ -192,10 +192,10 @@ impl RaftGroup {
     /// leader can do this. All calls that arrive while a question is under way share the next one: reads
     /// here, answers of scripts that wrote nothing, and reads of followers.
     pub async fn read_index(&self) -> Result<(u64, u64)> {
-        self.read_indexes.ask(self, Self::ask_majority).await
+        self.read_indexes.request(self, Self::confirm_with_majority).await
     }
 
-    async fn ask_majority(self) -> Result<(u64, u64)> {
+    async fn confirm_with_majority(self) -> Result<(u64, u64)> {
         // A leader whose heartbeats fail can commit nothing, so it must not appear ready.
         if self.read_indexes.overlaps()
             && self.quorum_age().is_some_and(|age| {

@@ -46,7 +46,7 @@ impl<T: Clone + Send + 'static> SharedQuery<T> {
     /// Returns the answer to a question that is asked after this call. All callers must pass the same
     /// question, because any of them may be the one that asks; only that one clones the context. The others still
     /// get their answer if a caller stops waiting.
-    pub async fn ask<C, F, A>(&self, context: &C, question: F) -> Result<T>
+    pub async fn request<C, F, A>(&self, context: &C, question: F) -> Result<T>
     where
         C: Clone + Send + 'static,
         F: Fn(C) -> A + Send + 'static,
@@ -159,7 +159,7 @@ mod tests {
             }
         }
 
-        fn asked(&self) -> usize {
+        fn requested(&self) -> usize {
             self.asked.load(Ordering::Relaxed)
         }
     }
@@ -172,7 +172,7 @@ mod tests {
     ) -> Vec<tokio::task::JoinHandle<Result<usize>>> {
         let one = || {
             let (query, question) = (query.clone(), answerer.question());
-            tokio::spawn(async move { query.ask(&(), question).await })
+            tokio::spawn(async move { query.request(&(), question).await })
         };
         let callers = (0..count).map(|_| one()).collect();
         for _ in 0..100 {
@@ -181,7 +181,7 @@ mod tests {
         callers
     }
 
-    async fn answers(callers: Vec<tokio::task::JoinHandle<Result<usize>>>) -> Vec<usize> {
+    async fn responses(callers: Vec<tokio::task::JoinHandle<Result<usize>>>) -> Vec<usize> {
         join_all(callers).await.into_iter().map(|answer| answer.unwrap().unwrap()).collect()
     }
 
@@ -190,13 +190,13 @@ mod tests {
         let (query, answerer) = (SharedQuery::default(), Answerer::new());
         let under_way = callers(&query, &answerer, 1).await;
         let late = callers(&query, &answerer, 50).await;
-        assert_eq!(answerer.asked(), 1, "the first question is not for later callers");
+        assert_eq!(answerer.requested(), 1, "the first question is not for later callers");
         answerer.permits.add_permits(1);
-        assert_eq!(answers(under_way).await, [1]);
+        assert_eq!(responses(under_way).await, [1]);
         answerer.permits.add_permits(1);
-        assert_eq!(answers(late).await, [2; 50]);
+        assert_eq!(responses(late).await, [2; 50]);
         answerer.permits.add_permits(1);
-        assert_eq!(query.ask(&(), answerer.question()).await, Ok(3), "a new question");
+        assert_eq!(query.request(&(), answerer.question()).await, Ok(3), "a new question");
     }
 
     #[tokio::test]
@@ -206,31 +206,31 @@ mod tests {
         let stays = callers(&query, &answerer, 1).await;
         // The caller that started to ask and one that waits both stop.
         first.iter().for_each(tokio::task::JoinHandle::abort);
-        let mut gone = Box::pin(query.ask(&(), answerer.question()));
+        let mut gone = Box::pin(query.request(&(), answerer.question()));
         assert!(gone.as_mut().now_or_never().is_none());
         drop(gone);
         answerer.permits.add_permits(2);
-        assert_eq!(answers(stays).await, [2]);
+        assert_eq!(responses(stays).await, [2]);
         // No question was asked for the callers that had stopped.
-        assert_eq!((answerer.asked(), query.state().asked), (2, None));
+        assert_eq!((answerer.requested(), query.state().asked), (2, None));
     }
 
     #[tokio::test]
     async fn new_callers_ask_again_if_a_question_hangs() {
         let (query, answerer) = (SharedQuery::default(), Answerer::new());
         callers(&query, &answerer, 3).await;
-        assert_eq!(answerer.asked(), 1);
+        assert_eq!(answerer.requested(), 1);
         let long_ago = Instant::now().checked_sub(2 * ANSWER_TIMEOUT);
         query.state().asked = long_ago;
         callers(&query, &answerer, 2).await;
-        assert_eq!(answerer.asked(), 2, "one question for all that wait");
+        assert_eq!(answerer.requested(), 2, "one question for all that wait");
     }
 
     #[tokio::test]
     async fn all_callers_get_an_error() {
         let query = SharedQuery::<usize>::default();
         let refused = |()| async { Err(Error::NoLeader("an election".to_owned())) };
-        let all = join_all((0..9).map(|_| query.ask(&(), refused))).await;
+        let all = join_all((0..9).map(|_| query.request(&(), refused))).await;
         assert!(all.iter().all(|answer| *answer == Err(Error::NoLeader("an election".to_owned()))));
     }
 
@@ -244,7 +244,7 @@ mod tests {
         let call = async |delay| {
             tokio::time::sleep(ms(delay)).await;
             let arrived = tokio::time::Instant::now();
-            let asked = query.ask(&(), question).await.unwrap();
+            let asked = query.request(&(), question).await.unwrap();
             assert!(
                 asked >= arrived && arrived.elapsed() <= ms(106),
                 "{delay}: {:?}",

@@ -100,15 +100,16 @@ pub struct Marked {
 }
 
 /// The encoded command of a mark.
-static MARK: LazyLock<Bytes> =
-    LazyLock::new(|| encoding::encode(&Command::mark()).map(Bytes::from).unwrap_or_default());
+static MARK: LazyLock<Bytes> = LazyLock::new(|| {
+    encoding::encode(&Command::scrub_marker()).map(Bytes::from).unwrap_or_default()
+});
 
 /// The content of an entry that marks its place in the log.
-pub(super) fn mark() -> Payload {
+pub(super) fn scrub_marker() -> Payload {
     Payload(MARK.clone())
 }
 
-fn is_mark(entry: &Entry) -> bool {
+fn is_scrub_marker(entry: &Entry) -> bool {
     matches!(&entry.payload, EntryPayload::Normal(Payload(bytes)) if *bytes == *MARK)
 }
 
@@ -350,7 +351,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 // Takes only the entries that are there: waiting for more would delay the answers.
                 let full = batch.len() >= BATCH_ENTRIES_MAX
                     || bytes >= BATCH_BYTES_MAX
-                    || batch.last().is_some_and(is_mark);
+                    || batch.last().is_some_and(is_scrub_marker);
                 next = if full { None } else { entries.next().now_or_never().flatten() };
             }
             let apply = || self.apply_batch(&batch).map_err(io::Error::other);
@@ -358,7 +359,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let responses = if is_short { apply() } else { run_blocking(apply) }?;
             if let Some(last) = batch.last() {
                 self.compaction.applied(last.log_id.index, batch.len(), bytes);
-                if is_mark(last) {
+                if is_scrub_marker(last) {
                     let marked = Marked { index: last.log_id.index, view: self.state.view() };
                     self.marked.send_replace(Some(marked));
                 }

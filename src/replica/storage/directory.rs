@@ -121,7 +121,7 @@ impl DataDir {
     }
 
     /// The reason why the state counts as damaged, if it does.
-    pub fn damage(&self) -> Result<Option<String>> {
+    pub fn corruption(&self) -> Result<Option<String>> {
         match fs::read_to_string(self.root.join(DAMAGED)) {
             Ok(why) => Ok(Some(why)),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
@@ -130,7 +130,7 @@ impl DataDir {
     }
 
     /// Notes that the state is damaged, or that it no longer is.
-    pub fn set_damage(&self, why: Option<&str>) -> Result<()> {
+    pub fn set_corruption(&self, why: Option<&str>) -> Result<()> {
         self.set_mark(DAMAGED, why)
     }
 
@@ -151,7 +151,7 @@ impl DataDir {
         match fs::read(self.root.join("IDENTITY")) {
             Ok(bytes) => decode_identity(&bytes).map(Some),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                self.refuse_orphans()?;
+                self.reject_orphans()?;
                 Ok(None)
             }
             Err(error) => Err(error.into()),
@@ -159,7 +159,7 @@ impl DataDir {
     }
 
     /// Fails if the directory has data but no identity: then it is not new, but has lost a file.
-    fn refuse_orphans(&self) -> Result<()> {
+    fn reject_orphans(&self) -> Result<()> {
         let holds_log = fs::read_dir(self.log())?.next().is_some();
         if holds_log || self.state().join("CURRENT").exists() {
             let detail = format!("missing in {}, which holds data", self.root.display());

@@ -103,7 +103,7 @@ async fn peers_recognise_each_other_by_node_id() {
         let why = called.unwrap_err();
         assert!(why.contains("not for `node-3.kvdb`") && why.contains("node-1.kvdb"), "{why}");
     }
-    let wrong = refusal(Keys::for_peers(ca.node(7, &ca.path("ca.pem")), 1, false));
+    let wrong = rejection(Keys::for_peers(ca.node(7, &ca.path("ca.pem")), 1, false));
     assert!(wrong.contains("not for `node-1.kvdb`") && wrong.contains("kvdb cert node"), "{wrong}");
 }
 
@@ -113,7 +113,7 @@ async fn a_shared_certificate_serves_every_node_id() {
     let shared = Keys::for_peers(ca.node(ANY_NODE, &ca.path("ca.pem")), 5, false).unwrap();
     let (served, called) = meet(&shared, peer_client(&shared).unwrap(), "node-5.kvdb").await;
     assert_eq!((called, served.unwrap().unwrap().check_node(9)), (Ok(()), Ok(())));
-    let bound = refusal(Keys::for_peers(ca.node(1, &ca.path("ca.pem")), ANY_NODE, false));
+    let bound = rejection(Keys::for_peers(ca.node(1, &ca.path("ca.pem")), ANY_NODE, false));
     assert!(bound.contains("kvdb cert node auto"), "{bound}");
 }
 
@@ -174,7 +174,7 @@ async fn plain_http_is_told_from_tls() {
     assert!(!begins_with_tls(&accepted.unwrap().0).await);
 }
 
-fn refusal(result: Result<Arc<Keys>>) -> String {
+fn rejection(result: Result<Arc<Keys>>) -> String {
     result.err().expect("it is refused").to_string()
 }
 
@@ -193,10 +193,10 @@ fn files_are_taken_as_people_save_them_and_refused_with_the_remedy() {
         load(&files).unwrap();
     }
     let swapped = Files { cert: files.key.clone(), key: files.cert.clone(), ..files.clone() };
-    assert!(refusal(load(&swapped)).contains("swapped"));
+    assert!(rejection(load(&swapped)).contains("swapped"));
     let other = ca.node(2, &ca.path("ca.pem"));
     let mixed = Files { key: other.key, ..files.clone() };
-    assert!(refusal(load(&mixed)).contains("not the key of the certificate"));
+    assert!(rejection(load(&mixed)).contains("not the key of the certificate"));
     for (text, remedy) in [
         ("", "no certificate in PEM format"),
         ("\u{30}\u{2}", "DER format"),
@@ -204,7 +204,7 @@ fn files_are_taken_as_people_save_them_and_refused_with_the_remedy() {
         ("-----BEGIN CERTIFICATE-----\nAAAA\n", "copy it again"),
     ] {
         fs::write(&files.cert, text).unwrap();
-        let error = refusal(load(&files));
+        let error = rejection(load(&files));
         assert!(error.contains(remedy), "{error}");
     }
     fs::write(
@@ -213,13 +213,13 @@ fn files_are_taken_as_people_save_them_and_refused_with_the_remedy() {
     )
     .unwrap();
     fs::write(&files.cert, &pem).unwrap();
-    assert!(refusal(load(&files)).contains("passphrase"));
+    assert!(rejection(load(&files)).contains("passphrase"));
     let no_ca = Files { ca: Some(ca.path("node-2.kvdb.pem")), ..ca.node(3, &ca.path("ca.pem")) };
-    assert!(refusal(load(&no_ca)).contains("`node-2.kvdb` is no CA"));
+    assert!(rejection(load(&no_ca)).contains("`node-2.kvdb` is no CA"));
     let pipe = Files { cert: PathBuf::from("/dev/null"), ..files.clone() };
-    assert!(refusal(load(&pipe)).contains("no regular file"));
+    assert!(rejection(load(&pipe)).contains("no regular file"));
     let missing = Files { cert: ca.path("gone.pem"), ..files };
-    assert!(refusal(load(&missing)).contains("gone.pem"));
+    assert!(rejection(load(&missing)).contains("gone.pem"));
 }
 
 #[tokio::test]
@@ -304,7 +304,7 @@ fn unusable_files_get_a_remedy_and_keys_are_never_quoted() {
     ] {
         fs::write(&files.cert, cert).unwrap();
         fs::write(&files.key, key).unwrap();
-        let error = refusal(Keys::for_clients(files.clone(), false));
+        let error = rejection(Keys::for_clients(files.clone(), false));
         assert!(error.contains(remedy) && !error.contains(&secret), "{error}");
     }
 }

@@ -11,11 +11,11 @@ use crate::kv::transaction::Transaction;
 /// that uses them: so a key or token that was taken away ends before any command that follows.
 pub fn grant(txn: &mut Transaction, credential: &Credential) -> Result<Grant> {
     let now = txn.now();
-    if let Some(grant) = txn.setup().and_then(|setup| setup.grant(credential, now)) {
+    if let Some(grant) = txn.call_cache().and_then(|setup| setup.grant(credential, now)) {
         return Ok(grant);
     }
     let (grant, expires_at) = txn.uncounted(|txn| look_up(txn, credential))?;
-    txn.setup().into_iter().for_each(|setup| setup.add_grant(credential, &grant, expires_at));
+    txn.call_cache().into_iter().for_each(|setup| setup.add_grant(credential, &grant, expires_at));
     Ok(grant)
 }
 

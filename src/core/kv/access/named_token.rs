@@ -5,11 +5,11 @@
 
 use super::token::{self, Holder, Token, TokenRequest};
 use crate::error::{Error, Result};
-use crate::kv::answer::Answer;
 use crate::kv::id::DIRECTORY;
 use crate::kv::limits::TOKEN_NAME_BYTES_MAX;
 use crate::kv::permission::{Execute, parse_permissions};
 use crate::kv::policy::KeyHash;
+use crate::kv::response::Response;
 use crate::kv::role::Role;
 use crate::kv::transaction::Transaction;
 use crate::version;
@@ -31,7 +31,7 @@ pub struct NamedToken {
 
 impl NamedToken {
     /// Stores the token, and responds with its ID.
-    pub fn create(&self, txn: &mut Transaction, seed: u64) -> Result<Answer> {
+    pub fn create(&self, txn: &mut Transaction, seed: u64) -> Result<Response> {
         version::require(version::TEAMS, txn.cluster_version()?)?;
         let is_of_cluster = txn.bucket() == DIRECTORY;
         if !is_of_cluster && txn.policy()?.secret_key.is_none() {
@@ -49,7 +49,7 @@ impl NamedToken {
         let token = Token::held_by(holder, request, txn.now())?;
         let id = token::id(txn.bucket(), txn.revision(), seed, 0);
         token::insert(txn, &id, &token)?;
-        Ok(Answer::text(id))
+        Ok(Response::text(id))
     }
 
     fn check_name(&self) -> Result<()> {

@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use super::token::{self, Holder, Token, TokenRequest};
 use crate::error::{Error, Result};
-use crate::kv::answer::Answer;
 use crate::kv::limits::TTL_SECONDS_MAX;
 use crate::kv::policy::{AccessKey, KeyHash, PolicyPatch};
+use crate::kv::response::Response;
 use crate::kv::transaction::Transaction;
 use crate::version;
 
@@ -43,7 +43,7 @@ impl fmt::Debug for Rotation {
 
 impl Rotation {
     /// Replaces the key. A retry finds the new value in place, and changes nothing.
-    pub(in crate::kv) fn run(&self, txn: &mut Transaction) -> Result<Answer> {
+    pub(in crate::kv) fn run(&self, txn: &mut Transaction) -> Result<Response> {
         version::require(version::TEAMS, txn.cluster_version()?)?;
         if !(1..=TTL_SECONDS_MAX).contains(&self.overlap) {
             return Err(Error::invalid(format!(
@@ -59,7 +59,7 @@ impl Rotation {
             ))
         })?;
         if old == new {
-            return Answer::json(&Rotated { replaced: Vec::new() });
+            return Response::json(&Rotated { replaced: Vec::new() });
         }
         // A value that serves as two keys would otherwise outlive its overlap as the other.
         let keys = policy.keys_with(&old);
@@ -86,7 +86,7 @@ impl Rotation {
         let token = Token::held_by(Holder::PreviousKey { keys, secret: old }, request, txn.now())?;
         token::insert(txn, &id, &token)?;
         txn.set_policy(&policy)?;
-        Answer::json(&Rotated { replaced })
+        Response::json(&Rotated { replaced })
     }
 }
 

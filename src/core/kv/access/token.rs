@@ -19,7 +19,6 @@ use sha2::{Digest, Sha256};
 use super::last_use;
 use crate::encoding;
 use crate::error::{Error, Missing, Result};
-use crate::kv::answer::{Answer, WARNING};
 use crate::kv::app::strict;
 use crate::kv::id::BucketId;
 use crate::kv::keyspace::{Row, Table};
@@ -28,6 +27,7 @@ use crate::kv::limits::{
 };
 use crate::kv::permission::{Execute, Grant, Permission};
 use crate::kv::policy::{AccessKey, Credential, KeyHash, Policy, PolicyPatch, SigningKey};
+use crate::kv::response::{Response, WARNING};
 use crate::kv::role::Role;
 use crate::kv::transaction::Transaction;
 
@@ -338,7 +338,7 @@ pub fn revoke(txn: &mut Transaction, id: &str) -> Result<()> {
 /// Changes the policy. Deletes the tokens that neither of its signing keys has signed, and the previous values of each key
 /// that it replaces: a key is replaced without an overlap when it has leaked. The response warns of each old value that
 /// still works.
-pub fn change_policy(txn: &mut Transaction, patch: &PolicyPatch) -> Result<Answer> {
+pub fn change_policy(txn: &mut Transaction, patch: &PolicyPatch) -> Result<Response> {
     let old = txn.policy()?;
     let new = patch.change(&old)?;
     let mut warnings = BTreeSet::new();
@@ -382,9 +382,9 @@ pub fn change_policy(txn: &mut Transaction, patch: &PolicyPatch) -> Result<Answe
     if patch.strict == Some(true) {
         strict::note_owners_choice(txn)?;
     }
-    Ok(Answer {
+    Ok(Response {
         headers: warnings.into_iter().map(|text| (WARNING.to_owned(), text)).collect(),
-        ..Answer::text("")
+        ..Response::text("")
     })
 }
 

@@ -6,12 +6,12 @@ use std::fmt;
 
 use crate::encoding;
 use crate::error::{Error, Missing, Result};
-use crate::kv::answer::Answer;
 use crate::kv::app;
 use crate::kv::id::{BucketId, DIRECTORY};
 use crate::kv::keyspace::{Row, Table};
 use crate::kv::limits::HOSTS_MAX;
 use crate::kv::name::BucketName;
+use crate::kv::response::Response;
 use crate::kv::store::{self, Get, View};
 use crate::kv::transaction::Transaction;
 
@@ -112,7 +112,7 @@ pub fn bind(
     directory: &mut Transaction,
     host: &HostName,
     bucket: Option<&BucketName>,
-) -> Result<Answer> {
+) -> Result<Response> {
     app::check_version(directory)?;
     let old = directory.row(&host.row())?;
     let new = match bucket {
@@ -138,5 +138,5 @@ pub fn bind(
         }
         _ => directory.put_row(host.row(), new)?,
     }
-    Ok(Answer::text(""))
+    Ok(Response::text(""))
 }

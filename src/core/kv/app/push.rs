@@ -15,7 +15,6 @@ use super::web::Web;
 use super::{cache_rules, retired};
 use crate::encoding;
 use crate::error::{Error, Result};
-use crate::kv::answer::Answer;
 use crate::kv::app::{self, App};
 use crate::kv::calls::script_versions;
 use crate::kv::index;
@@ -24,6 +23,7 @@ use crate::kv::keyspace::{Row, Table};
 use crate::kv::limits::{FILES_BYTES_MAX, FILES_MAX, TRANSACTION_BYTES_MAX};
 use crate::kv::name::ScriptName;
 use crate::kv::record::ScriptMode;
+use crate::kv::response::Response;
 use crate::kv::transaction::Transaction;
 
 /// The content of a script or file.
@@ -149,7 +149,7 @@ pub fn describe(txn: &mut Transaction) -> Result<Option<AppInfo>> {
 
 impl Push {
     /// Writes what differs. A push that changes nothing keeps the version and the message.
-    pub(in crate::kv) fn run(&self, txn: &mut Transaction) -> Result<Answer> {
+    pub(in crate::kv) fn run(&self, txn: &mut Transaction) -> Result<Response> {
         app::check_version(txn)?;
         app::check_secret_key(txn)?;
         let (old_app, old) = (App::read(txn)?, Manifest::read(txn)?);
@@ -189,9 +189,9 @@ impl Push {
                     .map_err(|error| oversized(error, "the list of files"))?;
             }
         }
-        Ok(Answer {
+        Ok(Response {
             version: Some(app.version),
-            ..Answer::json(&serde_json::json!({"version": app.version}))?
+            ..Response::json(&serde_json::json!({"version": app.version}))?
         })
     }
 

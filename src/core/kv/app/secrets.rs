@@ -4,11 +4,11 @@ use bytes::Bytes;
 use percent_encoding::percent_encode;
 
 use crate::error::{Error, Missing, Result};
-use crate::kv::answer::Answer;
 use crate::kv::app;
 use crate::kv::keyspace::{Row, Table};
 use crate::kv::limits::SECRETS_MAX;
 use crate::kv::percent::URL_ESCAPED;
+use crate::kv::response::Response;
 use crate::kv::transaction::Transaction;
 
 /// Maximum length of a name, in bytes.
@@ -106,7 +106,7 @@ pub(in crate::kv) fn set(
     txn: &mut Transaction,
     name: &SecretName,
     value: Option<Bytes>,
-) -> Result<Answer> {
+) -> Result<Response> {
     app::check_version(txn)?;
     app::check_secret_key(txn)?;
     match (get(txn, name)?, &value) {
@@ -119,5 +119,5 @@ pub(in crate::kv) fn set(
         }
         _ => txn.put_row(name.row(), value)?,
     }
-    Ok(Answer::text(""))
+    Ok(Response::text(""))
 }

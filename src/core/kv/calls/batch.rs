@@ -8,13 +8,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::error::{Error, Result};
-use crate::kv::answer::Answer;
 use crate::kv::json;
 use crate::kv::limits::{BATCH_ANSWER_BYTES_MAX, BATCH_OPERATIONS_MAX, TTL_SECONDS_MAX};
 use crate::kv::name::Key;
 use crate::kv::number::Number;
 use crate::kv::permission::{Grant, Permission};
 use crate::kv::record::checked_content_type;
+use crate::kv::response::Response;
 use crate::kv::transaction::{Lifetime, Transaction};
 use crate::mutant::{self, Mutant};
 
@@ -120,7 +120,7 @@ pub struct OperationResult {
 }
 
 /// Runs the operations. The response is [`Results`] as JSON.
-pub(in crate::kv) fn run(operations: &[BatchOperation], txn: &mut Transaction) -> Result<Answer> {
+pub(in crate::kv) fn run(operations: &[BatchOperation], txn: &mut Transaction) -> Result<Response> {
     if operations.len() > BATCH_OPERATIONS_MAX {
         let text = format!("a transaction has at most {BATCH_OPERATIONS_MAX} operations");
         return Err(Error::invalid(text));
@@ -138,7 +138,7 @@ pub(in crate::kv) fn run(operations: &[BatchOperation], txn: &mut Transaction) -
     }
     let writes = txn.writes().next().is_some();
     let revision = if writes { txn.revision() } else { txn.read_revision() };
-    Answer::json(&Results { revision, results })
+    Response::json(&Results { revision, results })
 }
 
 impl BatchOperation {

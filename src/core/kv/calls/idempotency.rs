@@ -21,12 +21,12 @@ use smol_str::SmolStr;
 
 use crate::encoding;
 use crate::error::{Error, Result};
-use crate::kv::answer::Answer;
 use crate::kv::command::Write;
 use crate::kv::id::DIRECTORY;
 use crate::kv::keyspace::Row;
 use crate::kv::limits::IDEMPOTENCY_KEY_BYTES_MAX;
 use crate::kv::policy::Credential;
+use crate::kv::response::Response;
 use crate::kv::transaction::Transaction;
 use crate::mutant::{self, Mutant};
 
@@ -266,7 +266,7 @@ impl IdempotencyKey {
 struct IdempotencyRecord {
     digest: [u8; 32],
     expires_at: u64,
-    answer: Answer,
+    answer: Response,
 }
 
 /// The result of looking for the record of an earlier call.
@@ -275,71 +275,71 @@ pub enum Lookup {
     /// The key has no record.
     New,
     /// The same call was made before, and got this response.
-    Replay(Answer),
+    Replay(Response),
     /// The record can only be compared after [`IdempotencyKey::harden`].
     NeedsSlowDigest,
     /// The same request was made before with another signature. Only the script can tell if the new one is valid.
-    Resigned(Box<Resigned>),
+    SignedRetry(Box<SignedRetry>),
 }
 
 impl Lookup {
     /// The response to replay, for a request that is no script call.
-    pub fn replay(self) -> Result<Option<Answer>> {
+    pub fn replay(self) -> Result<Option<Response>> {
         match self {
             Lookup::New => Ok(None),
             Lookup::Replay(answer) => Ok(Some(answer)),
-            Lookup::NeedsSlowDigest | Lookup::Resigned(_) => Err(Error::IdempotencyMismatch),
+            Lookup::NeedsSlowDigest | Lookup::SignedRetry(_) => Err(Error::IdempotencyMismatch),
         }
     }
 }
 
 /// The first attempt of a request that has come again with another signature.
 #[derive(Debug, PartialEq)]
-pub struct Resigned {
-    recorded: Answer,
+pub struct SignedRetry {
+    recorded: Response,
     signer: String,
 }
 
-impl Resigned {
+impl SignedRetry {
     /// Returns true if the first attempt's signature was checked with the same keys.
     pub fn is_from(&self, key: &IdempotencyKey, signer: &Signer) -> bool {
         self.signer == key.digest_signer(signer)
     }
 
     /// Confirms the first attempt with its status alone. The recorded body is only for a caller who repeats every header.
-    pub fn status(&self) -> Answer {
-        self.replay(Answer { status: self.recorded.status, ..Answer::default() })
+    pub fn status(&self) -> Response {
+        self.replay(Response { status: self.recorded.status, ..Response::default() })
     }
 
     /// The response to a retry whose run has succeeded. It must not describe writes that are discarded.
-    pub fn confirm(&self, new: Answer, has_written: bool) -> Answer {
+    pub fn confirm(&self, new: Response, has_written: bool) -> Response {
         let is_same = new.body == self.recorded.body && new.headers == self.recorded.headers;
         if is_same || !has_written { self.replay(new) } else { self.status() }
     }
 
-    fn replay(&self, answer: Answer) -> Answer {
-        Answer { revision: self.recorded.revision, idempotency_replayed: true, ..answer }
+    fn replay(&self, answer: Response) -> Response {
+        Response { revision: self.recorded.revision, idempotency_replayed: true, ..answer }
     }
 }
 
 /// Finds the record of an earlier call with this key. Fails if that call was a different one.
-pub fn find_answer(txn: &mut Transaction, idempotency_key: &IdempotencyKey) -> Result<Lookup> {
+pub fn find_response(txn: &mut Transaction, idempotency_key: &IdempotencyKey) -> Result<Lookup> {
     let row = txn.row(&idempotency_key.row())?;
-    decode_answer(txn, idempotency_key, row)
+    decode_response(txn, idempotency_key, row)
 }
 
 /// Finds the answer of an earlier deletion with this key. It is in the directory, because the deleted
 /// bucket's rows are gone; the bucket of the transaction is a new one with the same name. The deletion was
 /// applied before that one was created, so the view has it.
-pub fn find_deletion_answer(
+pub fn find_deletion_response(
     txn: &mut Transaction,
     idempotency_key: &IdempotencyKey,
 ) -> Result<Lookup> {
     let row = txn.directory_row(&idempotency_key.row())?;
-    decode_answer(txn, idempotency_key, row)
+    decode_response(txn, idempotency_key, row)
 }
 
-fn decode_answer(
+fn decode_response(
     txn: &mut Transaction,
     idempotency_key: &IdempotencyKey,
     row: Option<Bytes>,
@@ -374,7 +374,7 @@ fn decode_answer(
         let own = idempotency_key.digest_unsigned(used);
         let signer = unsigned.and_then(|text| text.strip_prefix(&own).map(str::to_owned));
         let signer = signer.ok_or(Error::IdempotencyHeaders)?;
-        return Ok(Lookup::Resigned(Box::new(Resigned { recorded: answer, signer })));
+        return Ok(Lookup::SignedRetry(Box::new(SignedRetry { recorded: answer, signer })));
     }
     if let Some(cookies) = cookies {
         let used = headers.map_or(HeaderUse::NONE, |(used, _)| used);
@@ -384,7 +384,7 @@ fn decode_answer(
         let header = |line: &str| (SET_COOKIE.to_owned(), line.to_owned());
         answer.headers.extend(String::from_utf8_lossy(&lines).lines().map(header));
     }
-    Ok(Lookup::Replay(Answer { idempotency_replayed: true, ..answer }))
+    Ok(Lookup::Replay(Response { idempotency_replayed: true, ..answer }))
 }
 
 /// The expiry time in a record's row.
@@ -411,7 +411,7 @@ pub fn check_capacity(txn: &Transaction, limits: &Limits) -> Result<()> {
 /// which records its answer in the directory.
 pub fn record_rows(
     idempotency_key: &IdempotencyKey,
-    answer: &Answer,
+    answer: &Response,
     now: u64,
     limits: &Limits,
 ) -> Result<Vec<Write>> {
@@ -426,7 +426,7 @@ pub fn record_rows(
 /// Encrypts the cookies of a response that is about to be recorded, and notes the request headers on which it depends.
 fn bind_to_caller(
     txn: &mut Transaction,
-    answer: &mut Answer,
+    answer: &mut Response,
     key: &IdempotencyKey,
     CallerUse { headers: used, signer }: &CallerUse,
     expires_at: u64,
@@ -454,10 +454,10 @@ fn bind_to_caller(
 }
 
 /// Records an answer. `used` is set for that of a script.
-pub fn record_answer(
+pub fn record_response(
     txn: &mut Transaction,
     idempotency_key: &IdempotencyKey,
-    answer: &Answer,
+    answer: &Response,
     used: Option<CallerUse>,
     limits: &Limits,
 ) -> Result<()> {

@@ -1,7 +1,7 @@
 //! The operations of the database other than script calls: the permissions they need, and what they read and
 //! write.
 //!
-//! An operation runs in a [`Transaction`] on the leader and returns an [`Answer`]. Its permissions are
+//! An operation runs in a [`Transaction`] on the leader and returns an [`Response`]. Its permissions are
 //! checked in the same transaction.
 
 use bytes::Bytes;
@@ -14,7 +14,6 @@ use crate::kv::access::authority::{grant, identify};
 use crate::kv::access::named_token::NamedToken;
 use crate::kv::access::rotation::Rotation;
 use crate::kv::access::token::{self, TokenRequest};
-use crate::kv::answer::Answer;
 use crate::kv::app;
 use crate::kv::app::push::Push;
 use crate::kv::app::push_history;
@@ -26,6 +25,7 @@ use crate::kv::number::Number;
 use crate::kv::permission::{Grant, Permission};
 use crate::kv::policy::{Credential, PolicyPatch};
 use crate::kv::record::{ScriptMode, checked_content_type};
+use crate::kv::response::Response;
 use crate::kv::role::Role;
 use crate::kv::transaction::{Lifetime, Transaction};
 use crate::mutant::{self, Mutant};
@@ -176,7 +176,12 @@ impl Condition {
 
 impl Operation {
     /// Runs the operation for a caller. `seed` is the source of random ids.
-    pub fn run(&self, txn: &mut Transaction, credential: &Credential, seed: u64) -> Result<Answer> {
+    pub fn run(
+        &self,
+        txn: &mut Transaction,
+        credential: &Credential,
+        seed: u64,
+    ) -> Result<Response> {
         let grant = grant(txn, credential)?;
         self.check_authority(&grant)?;
         self.execute(txn, credential, seed).map_err(|mut error| {
@@ -187,24 +192,29 @@ impl Operation {
         })
     }
 
-    fn execute(&self, txn: &mut Transaction, credential: &Credential, seed: u64) -> Result<Answer> {
+    fn execute(
+        &self,
+        txn: &mut Transaction,
+        credential: &Credential,
+        seed: u64,
+    ) -> Result<Response> {
         match self {
             Operation::Set { key, value, content_type, lifetime, condition } => {
                 condition.check(txn, key)?;
                 let content_type = checked_content_type(content_type.as_deref())?;
                 txn.set(key, value.clone(), content_type, *lifetime)?;
-                Ok(Answer { version: Some(txn.revision()), ..Answer::text("") })
+                Ok(Response { version: Some(txn.revision()), ..Response::text("") })
             }
             Operation::Increment { key, by, lifetime, condition } => {
                 condition.check(txn, key)?;
                 let sum = txn.increment(key, *by, *lifetime)?;
                 let version = Some(txn.revision());
-                Ok(Answer { version, ..Answer::text(sum.to_string()) })
+                Ok(Response { version, ..Response::text(sum.to_string()) })
             }
             Operation::Delete { key, condition } => {
                 condition.check(txn, key)?;
                 txn.delete(key)?;
-                Ok(Answer::text(""))
+                Ok(Response::text(""))
             }
             Operation::Batch(operations) => batch::run(operations, txn),
             Operation::DeletePrefix(deletion) => deletion.run(txn),
@@ -233,16 +243,18 @@ impl Operation {
             Operation::ChangeJobs(change) => change.run(txn, seed),
             Operation::ChangeIndex(change) => change.run(txn),
             Operation::Migrate(script, start) => migration::change(txn, script, start.as_deref()),
-            Operation::MintToken(request) => Ok(Answer::text(token::mint(txn, request, seed, 0)?)),
+            Operation::MintToken(request) => {
+                Ok(Response::text(token::mint(txn, request, seed, 0)?))
+            }
             Operation::NameToken(token) => token.create(txn, seed),
             Operation::Rotate(rotation) => rotation.run(txn),
             Operation::RevokeToken { id } => {
                 token::revoke(txn, id)?;
-                Ok(Answer::text(""))
+                Ok(Response::text(""))
             }
             Operation::ChangePolicy(patch) => token::change_policy(txn, patch),
             // No rows are written here: the executor proposes `Effect::DeleteBucket`.
-            Operation::DeleteBucket => Ok(Answer::text("")),
+            Operation::DeleteBucket => Ok(Response::text("")),
         }
     }
 

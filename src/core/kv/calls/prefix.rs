@@ -7,9 +7,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
-use crate::kv::answer::Answer;
 use crate::kv::limits::BATCH_OPERATIONS_MAX;
 use crate::kv::name::Key;
+use crate::kv::response::Response;
 use crate::kv::transaction::{ListRange, Transaction};
 use crate::mutant::{self, Mutant};
 
@@ -44,7 +44,7 @@ pub struct Deleted {
 
 impl DeletePrefix {
     /// The body of the response is [`Deleted`] as JSON.
-    pub(in crate::kv) fn run(&self, txn: &mut Transaction) -> Result<Answer> {
+    pub(in crate::kv) fn run(&self, txn: &mut Transaction) -> Result<Response> {
         let range =
             ListRange { prefix: self.prefix.clone(), start: self.start()?, ..ListRange::default() };
         let (mut keys, mut live, mut bytes, mut cursor) = (Vec::new(), 0, 0, None);
@@ -76,7 +76,7 @@ impl DeletePrefix {
             }
         }
         let deleted = Deleted { deleted: live as u64, dry_run: self.dry_run, cursor };
-        Answer::json(&deleted)
+        Response::json(&deleted)
     }
 
     fn start(&self) -> Result<Option<Bytes>> {

@@ -9,13 +9,13 @@ use sha2::{Digest, Sha256};
 
 use crate::encoding;
 use crate::error::{Error, Missing, Result};
-use crate::kv::answer::Answer;
 use crate::kv::keyspace::{Row, Table, script_versions_start};
 use crate::kv::limits::{
     SCRIPT_SOURCE_BYTES_MAX, SCRIPT_VERSIONS_MAX, SCRIPTS_BYTES_MAX, SCRIPTS_MAX,
 };
 use crate::kv::name::ScriptName;
 use crate::kv::record::{Script, ScriptMode};
+use crate::kv::response::Response;
 use crate::kv::transaction::Transaction;
 
 /// Stores a new version of a script. Calls run this one from now on.
@@ -24,7 +24,7 @@ pub(in crate::kv) fn upload(
     name: &ScriptName,
     source: &str,
     mode: ScriptMode,
-) -> Result<Answer> {
+) -> Result<Response> {
     if source.len() > SCRIPT_SOURCE_BYTES_MAX {
         return Err(Error::TooLarge { limit: "a script", max: SCRIPT_SOURCE_BYTES_MAX as u64 });
     }
@@ -46,7 +46,7 @@ pub(in crate::kv) fn upload(
     if counts.scripts_bytes > SCRIPTS_BYTES_MAX {
         return Err(Error::Quota { what: "bytes of scripts", max: SCRIPTS_BYTES_MAX });
     }
-    Ok(answer(version))
+    Ok(response(version))
 }
 
 /// Makes calls run an earlier version of a script.
@@ -54,14 +54,14 @@ pub(in crate::kv) fn roll_back(
     txn: &mut Transaction,
     name: &ScriptName,
     version: u64,
-) -> Result<Answer> {
+) -> Result<Response> {
     if txn.script(name)?.is_none() {
         return Err(Error::not_found(Missing::Script, name.as_str()));
     }
     let bytes = version_row(txn, name, version)?;
     let Script { mode, .. } = encoding::decode("script", &bytes)?;
     make_current(txn, name, Some((mode, bytes)))?;
-    Ok(answer(version))
+    Ok(response(version))
 }
 
 /// Reads a stored version of a script.
@@ -88,12 +88,12 @@ fn make_current(
     txn.put_row(Row::script(name), script.map(|(_, bytes)| bytes))
 }
 
-fn answer(version: u64) -> Answer {
-    Answer { version: Some(version), ..Answer::text(version.to_string()) }
+fn response(version: u64) -> Response {
+    Response { version: Some(version), ..Response::text(version.to_string()) }
 }
 
 /// Deletes a script with all its versions.
-pub(in crate::kv) fn delete(txn: &mut Transaction, name: &ScriptName) -> Result<Answer> {
+pub(in crate::kv) fn delete(txn: &mut Transaction, name: &ScriptName) -> Result<Response> {
     if txn.script(name)?.is_none() {
         return Err(Error::not_found(Missing::Script, name.as_str()));
     }
@@ -101,7 +101,7 @@ pub(in crate::kv) fn delete(txn: &mut Transaction, name: &ScriptName) -> Result<
     for (row, _) in txn.rows(Table::ScriptVersion, &script_versions_start(name))? {
         txn.put_row(Row { table: Table::ScriptVersion, name: row }, None)?;
     }
-    Ok(Answer::text(""))
+    Ok(Response::text(""))
 }
 
 /// Lists the stored versions of a script, oldest first.

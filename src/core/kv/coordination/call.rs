@@ -10,9 +10,9 @@ use serde_json::{Value, json};
 use smol_str::SmolStr;
 
 use crate::error::{Error, LeaseConflict, Result};
-use crate::kv::answer::Answer;
 use crate::kv::name::Key;
 use crate::kv::permission::{Grant, Permission};
+use crate::kv::response::Response;
 pub use crate::kv::transaction::derived::queue_counts::QUEUE;
 use crate::kv::transaction::{Lifetime, Transaction};
 
@@ -123,7 +123,7 @@ pub enum Reply {
     /// The lock is not free, or no job is due.
     Nothing,
     /// A token, and true if it holds the lock.
-    Place(u64, bool),
+    Waiter(u64, bool),
     /// The holder's token and value.
     Holder(Option<(u64, String)>),
     /// The name of a result, and true if there was something to remove.
@@ -154,17 +154,17 @@ impl Reply {
     }
 
     /// The response to an HTTP request. Shell scripts depend on the order of its fields.
-    pub fn into_answer(self, action: Action) -> Result<Answer> {
+    pub fn into_response(self, action: Action) -> Result<Response> {
         let body = match self {
             Reply::Nothing if action == Action::Take => {
-                return Ok(Answer { status: 204, ..Answer::default() });
+                return Ok(Response { status: 204, ..Response::default() });
             }
             Reply::Nothing => {
                 let remedy = "the lock is held: try again later, or pass `wait`";
                 return Err(Error::Lease(LeaseConflict::LockHeld, remedy.to_owned()));
             }
             Reply::Done | Reply::Acknowledged(_) | Reply::Holder(_) => "{}".to_owned(),
-            Reply::Place(token, held) => format!(r#"{{"token":{token},"held":{held}}}"#),
+            Reply::Waiter(token, held) => format!(r#"{{"token":{token},"held":{held}}}"#),
             Reply::Removed(name, was_there) => format!(r#"{{"{name}":{was_there}}}"#),
             Reply::Pushed(id, None) => format!(r#"{{"id":"{id}"}}"#),
             Reply::Pushed(id, duplicate) => json!({ "id": id, "duplicate": duplicate }).to_string(),
@@ -188,7 +188,7 @@ impl Reply {
             }
         };
         let headers = vec![("content-type".to_owned(), "application/json".to_owned())];
-        Ok(Answer { headers, ..Answer::text(body) })
+        Ok(Response { headers, ..Response::text(body) })
     }
 }
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::call::{checked_name, cursor_at, parse_cursor, plain_text, require};
 use super::jobs::{Failure, Jobs, next_due};
-use super::lock::{self, Place};
+use super::lock::{self, Waiter};
 use crate::error::Result;
 use crate::kv::keyspace::prefix_end;
 use crate::kv::permission::Grant;
@@ -164,7 +164,7 @@ pub fn line(txn: &mut Transaction, page: &Page) -> Result<Line> {
     require(&page.grant, &[Enumerate, Read], lock::line(name).prefix)?;
     let (records, cursor) = page.read(txn, lock::line(name))?;
     let describe = |(key, record): (Bytes, Record)| {
-        let Place { value, client, .. } = Place::of(&record)?;
+        let Waiter { value, client, .. } = Waiter::of(&record)?;
         let expires_in = seconds(record.expires_at.unwrap_or(0).saturating_sub(txn.now()));
         Ok(LinePlace { token: lock::token_in(name, &key)?, value, client, expires_in })
     };

@@ -30,7 +30,7 @@ const OVERTAKING: &str = "the lock has a place from this same call, or from a co
 
 /// The value of a key.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Place {
+pub(super) struct Waiter {
     ttl: u64,
     pub(super) value: String,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -39,7 +39,7 @@ pub(super) struct Place {
     pub(super) client: Option<String>,
 }
 
-impl Place {
+impl Waiter {
     pub(super) fn of(record: &Record) -> Result<Self> {
         serde_json::from_slice(&record.value).map_err(|_| foreign_key())
     }
@@ -77,7 +77,7 @@ pub(super) fn token_in(name: &str, key: &[u8]) -> Result<u64> {
     key.get(name.len() + LOCK.len()..).and_then(leading_number).ok_or_else(foreign_key)
 }
 
-fn own_place(call: &Call) -> Result<(ListRange, u64, Key)> {
+fn own_waiter(call: &Call) -> Result<(ListRange, u64, Key)> {
     let (name, token) = (call.name()?, call.whole("token", None, 1..=(1 << 53) - 1)?);
     Ok((line(name), token, key_of(name, token)?))
 }
@@ -87,7 +87,7 @@ fn is_first(txn: &mut Transaction, line: &ListRange, key: &Key) -> Result<bool> 
 }
 
 pub(super) fn join(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> Result<Reply> {
-    let place = Place {
+    let place = Waiter {
         value: call
             .text("value", "the value of a lock", VALUE_BYTES_MAX)?
             .unwrap_or_default()
@@ -109,28 +109,28 @@ pub(super) fn join(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> R
         _ => require(caller.grant, &[Read, Delete, Write], key.bytes())?,
     }
     let held = last.is_none() || mutant::is(Mutant::LockIgnoresLine);
-    place.store(txn, &key, held).map(|()| Reply::Place(token, held))
+    place.store(txn, &key, held).map(|()| Reply::Waiter(token, held))
 }
 
 pub(super) fn renew(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> Result<Reply> {
-    let (line, token, key) = own_place(call)?;
+    let (line, token, key) = own_waiter(call)?;
     require(caller.grant, &[Read, Enumerate, Write], &line.prefix)?;
     let lost = || Error::Lease(LeaseConflict::LockLost, EXPIRED.to_owned());
-    let mut place = Place::of(&txn.get(&key)?.ok_or_else(lost)?)?;
+    let mut place = Waiter::of(&txn.get(&key)?.ok_or_else(lost)?)?;
     place.ttl = call.ttl(place.ttl)?;
     let held = is_first(txn, &line, &key)? || mutant::is(Mutant::LockIgnoresLine);
-    place.store(txn, &key, held).map(|()| Reply::Place(token, held))
+    place.store(txn, &key, held).map(|()| Reply::Waiter(token, held))
 }
 
 /// Also restarts the TTL of an attended successor, so that its grant needs no commit of its own.
 pub(super) fn release(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> Result<Reply> {
-    let (line, _, key) = own_place(call)?;
+    let (line, _, key) = own_waiter(call)?;
     require(caller.grant, &[Read, Delete], key.bytes())?;
     txn.check_writable()?;
     if let [(first, _), (next, record)] = &txn.list(&line, 2)?[..]
         && first == key.bytes()
         && let Some(place) =
-            Place::of(record).ok().filter(|own| own.attended && own.ttl <= ATTENDED_TTL_MAX)
+            Waiter::of(record).ok().filter(|own| own.attended && own.ttl <= ATTENDED_TTL_MAX)
         // A node renews its places every third of their TTL, so nobody waits at an older one.
 && record.expires_at > Some(txn.now() + place.ttl * 600)
     {
@@ -140,7 +140,7 @@ pub(super) fn release(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -
 }
 
 pub(super) fn check(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> Result<Reply> {
-    let (line, _, key) = own_place(call)?;
+    let (line, _, key) = own_waiter(call)?;
     caller.grant.check(Enumerate, &line.prefix)?;
     match is_first(txn, &line, &key)? || mutant::is(Mutant::LockCheckAcceptsLost) {
         true => Ok(Reply::Done),
@@ -153,7 +153,7 @@ pub fn holder(txn: &mut Transaction, name: &str, grant: &Grant) -> Result<Option
     let line = line(name);
     require(grant, &[Enumerate, Read], &line.prefix)?;
     let first = txn.list(&line, 1)?.pop();
-    first.map(|(key, record)| Ok((token_in(name, &key)?, Place::of(&record)?.value))).transpose()
+    first.map(|(key, record)| Ok((token_in(name, &key)?, Waiter::of(&record)?.value))).transpose()
 }
 
 /// Reads the state of a place.
@@ -165,7 +165,7 @@ pub fn turn(txn: &mut Transaction, name: &str, token: u64) -> Result<Turn> {
     if !txn.list(&ahead, 1)?.is_empty() {
         return Ok(Turn::Waiting);
     }
-    let ttl = Place::of(&record)?.ttl.saturating_mul(1000);
+    let ttl = Waiter::of(&record)?.ttl.saturating_mul(1000);
     let left = record.expires_at.unwrap_or(0).saturating_sub(txn.now());
     Ok(if left >= ttl - (ttl / 10).min(FRESH_MS_MAX) { Turn::Fresh } else { Turn::Held })
 }

@@ -416,7 +416,7 @@ impl<M: Machine> Leader<M> {
             Ok(answer) => answer,
             Err(error) => {
                 self.abandon()?;
-                return Err(refusal(error));
+                return Err(rejection(error));
             }
         };
         let version = answer.version.map_or("none".to_owned(), |version| version.to_string());
@@ -434,7 +434,7 @@ fn in_transaction(txn: &mut Transaction, verb: &str, args: &mut ArgumentConsumer
         "get" => {
             let key = parse_key(next(args)?)?;
             let name = key.bytes();
-            match txn.get(&key).map_err(refusal)? {
+            match txn.get(&key).map_err(rejection)? {
                 Some(record) => output = show_record(name, &record),
                 None => output = format!("{} is absent", name.escape_ascii()),
             }
@@ -442,15 +442,15 @@ fn in_transaction(txn: &mut Transaction, verb: &str, args: &mut ArgumentConsumer
         "set" => {
             let key = parse_key(next(args)?)?;
             let lifetime = lifetime(args)?;
-            txn.set(&key, value(args)?.into(), None, lifetime).map_err(refusal)?;
+            txn.set(&key, value(args)?.into(), None, lifetime).map_err(rejection)?;
         }
         "delete" => {
-            let was_there = txn.delete(&parse_key(next(args)?)?).map_err(refusal)?;
+            let was_there = txn.delete(&parse_key(next(args)?)?).map_err(rejection)?;
             output = if was_there { "was there" } else { "was not there" }.to_owned();
         }
         "clear" => {
             for key in numbered(next(args)?.parse()?) {
-                txn.delete(&key).map_err(refusal)?;
+                txn.delete(&key).map_err(rejection)?;
             }
         }
         "upload" => {
@@ -460,7 +460,7 @@ fn in_transaction(txn: &mut Transaction, verb: &str, args: &mut ArgumentConsumer
             txn.put_row(Row::script(&name), Some(encoding::encode(&script)?.into()))?;
         }
         "scripts" => {
-            for (name, script) in txn.scripts().map_err(refusal)? {
+            for (name, script) in txn.scripts().map_err(rejection)? {
                 writeln!(
                     output,
                     "{} = {} @{}",
@@ -502,7 +502,7 @@ fn list(txn: &mut Transaction, args: &mut ArgumentConsumer) -> Output {
     };
     let limit = args.take_key("limit").map_or(Ok(usize::MAX), str::parse)?;
     let quiet = args.take_key("show").is_some_and(|what| what == "count");
-    let found = txn.list(&range, limit).map_err(refusal)?;
+    let found = txn.list(&range, limit).map_err(rejection)?;
     if quiet || found.is_empty() {
         return Ok(format!("{} keys", found.len()));
     }
@@ -511,7 +511,7 @@ fn list(txn: &mut Transaction, args: &mut ArgumentConsumer) -> Output {
 
 fn fill_transaction(txn: &mut Transaction, count: usize) -> Output {
     for key in numbered(count) {
-        txn.set(&key, Bytes::new(), None, Lifetime::Unlimited).map_err(refusal)?;
+        txn.set(&key, Bytes::new(), None, Lifetime::Unlimited).map_err(rejection)?;
     }
     Ok(String::new())
 }
@@ -526,7 +526,7 @@ fn record(version: u64, value: Bytes) -> Bytes {
 }
 
 /// Formats an error with the name of its variant, which decides the HTTP status.
-fn refusal(error: Error) -> Box<dyn StdError> {
+fn rejection(error: Error) -> Box<dyn StdError> {
     let debug = format!("{error:?}");
     let kind = debug.split(|c: char| !c.is_alphanumeric()).next().unwrap_or_default();
     format!("{kind}: {error}").into()

@@ -11,10 +11,10 @@ use super::survey::Survey;
 use super::text::UNICODE;
 use super::tree::Tree;
 use crate::error::{Error, Missing, Result};
-use crate::kv::answer::Answer;
 use crate::kv::keyspace::{Table, prefix_end};
 use crate::kv::limits::INDEXES_MAX;
 use crate::kv::record::Record;
+use crate::kv::response::Response;
 use crate::kv::transaction::Transaction;
 use crate::version;
 
@@ -47,7 +47,7 @@ pub enum Change {
 
 impl Change {
     /// The response is the [`IndexInfo`] of the requested version, or empty for a drop.
-    pub(in crate::kv) fn run(&self, txn: &mut Transaction) -> Result<Answer> {
+    pub(in crate::kv) fn run(&self, txn: &mut Transaction) -> Result<Response> {
         let before = txn.catalog()?.unwrap_or_default();
         let number = Catalog::update(txn, |catalog, txn| match self {
             Change::Create(name, definition) => {
@@ -83,8 +83,8 @@ impl Change {
             }
         })?;
         let info = Catalog::list(txn)?.into_iter().find(|info| Some(info.version) == number);
-        let Some(info) = info else { return Ok(Answer::text("")) };
-        Answer::json(&IndexInfo {
+        let Some(info) = info else { return Ok(Response::text("")) };
+        Response::json(&IndexInfo {
             warnings: warnings(txn, &info, before.active(&info.name))?,
             ..info
         })

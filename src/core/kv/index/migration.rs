@@ -12,11 +12,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Missing, Result};
-use crate::kv::answer::Answer;
 use crate::kv::app::App;
 use crate::kv::keyspace::{Row, Table, prefix_end};
 use crate::kv::limits::{KEY_BYTES_MAX, MIGRATIONS_MAX};
 use crate::kv::name::ScriptName;
+use crate::kv::response::Response;
 use crate::kv::transaction::{ListRange, Transaction};
 use crate::{encoding, version};
 
@@ -186,7 +186,7 @@ pub(in crate::kv) fn change(
     txn: &mut Transaction,
     script: &ScriptName,
     start: Option<&Start>,
-) -> Result<Answer> {
+) -> Result<Response> {
     use MigrationState::Running;
     version::require(version::INDEXES, txn.cluster_version()?)?;
     let old = Migration::read(txn, script.as_str())?;
@@ -215,13 +215,13 @@ pub(in crate::kv) fn change(
             && txn.cluster_version()? >= version::KEPT_MIGRATIONS
             && has_no_keys(txn, &new.prefix)?
         {
-            return Answer::json(&Migration { state: MigrationState::Done, ..new });
+            return Response::json(&Migration { state: MigrationState::Done, ..new });
         }
     }
     if old.as_ref() != Some(&new) {
         new.write(txn)?;
     }
-    Answer::json(&new)
+    Response::json(&new)
 }
 
 /// The migration as a request wants it.

@@ -23,7 +23,7 @@ const BUCKET: BucketId = BucketId(2);
 struct Db {
     store: Arc<MemoryStore>,
     overlay: Overlay,
-    leaves: crate::kv::transaction::derived::leaves::Leaves,
+    leaves: crate::kv::transaction::derived::rank_cache::RankCache,
     proposed: Vec<Command>,
     sequence: u64,
     now: u64,

@@ -14,7 +14,7 @@ use super::step::{CLAIM_MARGIN_MS, check_script};
 use super::table;
 use crate::error::{Error, Result};
 use crate::kv::limits::TTL_SECONDS_MAX;
-use crate::kv::{Answer, Row, SecretName, Table, Transaction, app, secrets};
+use crate::kv::{Response, Row, SecretName, Table, Transaction, app, secrets};
 use crate::version;
 
 /// A change by the bucket's owner.
@@ -57,7 +57,7 @@ pub enum Cancelled {
 
 impl Change {
     /// Makes the change. `seed` is the source of a default idempotency key.
-    pub fn run(&self, txn: &mut Transaction, seed: u64) -> Result<Answer> {
+    pub fn run(&self, txn: &mut Transaction, seed: u64) -> Result<Response> {
         app::check_version(txn)?;
         let key = hex::encode(Sha256::digest(seed.to_be_bytes()).split_at(16).0);
         let existing =
@@ -79,7 +79,7 @@ impl Change {
             }
             Change::Resume(overdue, cluster) => resume(txn, *overdue, cluster)?,
         }
-        Ok(Answer::text(""))
+        Ok(Response::text(""))
     }
 }
 

@@ -11,7 +11,7 @@ use super::request::Request;
 use crate::encoding;
 use crate::error::{Error, Missing, Result};
 use crate::kv::limits::JOB_NAME_BYTES_MAX;
-use crate::kv::{Cause, Row, ScriptName, Table, Transaction};
+use crate::kv::{Row, ScriptName, Table, TraceContext, Transaction};
 
 /// Begins the ID of a job that `app.toml` declares.
 pub const DECLARED_PREFIX: &str = "app:";
@@ -97,7 +97,7 @@ pub struct Job {
     pub error: Option<String>,
     /// The request that created it, or that created the job that did. Since cluster version 4.
     #[serde(skip)]
-    pub cause: Option<Cause>,
+    pub cause: Option<TraceContext>,
     /// With `cause`: the route of that request, or the path of the script that it called.
     #[serde(skip)]
     pub route: Option<String>,
@@ -228,7 +228,7 @@ impl State {
     }
 }
 
-/// The layout of a row that has a [`Cause`] and a route after its job.
+/// The layout of a row that has a [`TraceContext`] and a route after its job.
 const WITH_CAUSE: u8 = 4;
 
 impl Job {

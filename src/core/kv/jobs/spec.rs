@@ -12,7 +12,7 @@ use super::repeat::{Repeat, check_steps};
 use super::request::{RequestSpec, decode_body, encode_body, too_large};
 use crate::error::{Error, Result};
 use crate::kv::limits::{JOB_NAME_BYTES_MAX, JOB_PAYLOAD_BYTES_MAX, TTL_SECONDS_MAX};
-use crate::kv::{Cause, ScriptName};
+use crate::kv::{ScriptName, TraceContext};
 
 /// Any JSON.
 pub type Json = serde_json::Value;
@@ -75,7 +75,7 @@ pub struct JobSpec {
     pub secrets: Option<String>,
     /// The request that creates it. The node sets it, never the caller.
     #[serde(skip)]
-    pub cause: Option<Cause>,
+    pub cause: Option<TraceContext>,
     /// The route of that request, likewise.
     #[serde(skip)]
     pub route: Option<String>,

@@ -3,7 +3,7 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use crate::testing::{damage, decode_or_refuse, encode_damaged, fuzz, with_checksum};
+use crate::testing::{corruption, decode_or_reject, encode_corrupted, fuzz, with_checksum};
 
 use super::*;
 
@@ -28,13 +28,13 @@ fn generated_rows_are_refused_or_decoded() {
     fuzz(300, vec(any::<u8>(), 0..120), |body| {
         let bytes = Bytes::from(body);
         for sound in [&bytes[..], &with_checksum(&bytes)] {
-            decode_or_refuse::<Record>(sound)?;
-            decode_or_refuse::<Script>(sound)?;
-            decode_or_refuse::<Policy>(sound)?;
-            decode_or_refuse::<BucketMeta>(sound)?;
-            decode_or_refuse::<Token>(sound)?;
-            decode_or_refuse::<Answer>(sound)?;
-            decode_or_refuse::<Command>(sound)?;
+            decode_or_reject::<Record>(sound)?;
+            decode_or_reject::<Script>(sound)?;
+            decode_or_reject::<Policy>(sound)?;
+            decode_or_reject::<BucketMeta>(sound)?;
+            decode_or_reject::<Token>(sound)?;
+            decode_or_reject::<Response>(sound)?;
+            decode_or_reject::<Command>(sound)?;
         }
         if let Ok((bucket, row)) = Row::decode(&bytes) {
             prop_assert_eq!(&row.encode(bucket)[..], &bytes);
@@ -53,7 +53,7 @@ fn generated_rows_are_refused_or_decoded() {
 #[test]
 fn damaged_rows_are_refused_or_decoded() {
     let (policy, grant) = (PolicyPatch::default().create().unwrap(), Grant::owner());
-    let answer = Answer { headers: vec![("a".into(), "b".into())], ..Answer::text("body") };
+    let answer = Response { headers: vec![("a".into(), "b".into())], ..Response::text("body") };
     let token = Token {
         holder: None,
         prefix: "a".into(),
@@ -62,11 +62,11 @@ fn damaged_rows_are_refused_or_decoded() {
         expires_at: 7,
         signing_key: 1,
     };
-    fuzz(300, damage(4), |damage| {
-        decode_or_refuse::<Command>(&encode_damaged(&command(), &damage))?;
-        decode_or_refuse::<Policy>(&encode_damaged(&policy, &damage))?;
-        decode_or_refuse::<Answer>(&encode_damaged(&answer, &damage))?;
-        decode_or_refuse::<Token>(&encode_damaged(&token, &damage))?;
+    fuzz(300, corruption(4), |corruption| {
+        decode_or_reject::<Command>(&encode_corrupted(&command(), &corruption))?;
+        decode_or_reject::<Policy>(&encode_corrupted(&policy, &corruption))?;
+        decode_or_reject::<Response>(&encode_corrupted(&answer, &corruption))?;
+        decode_or_reject::<Token>(&encode_corrupted(&token, &corruption))?;
         Ok(())
     });
 }

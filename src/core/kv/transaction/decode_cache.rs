@@ -24,19 +24,19 @@ const ENTRIES_EXPECTED: usize = 1024;
 const ENTRY_BYTES: usize = 1024;
 
 /// The address and the length of a row.
-type Place = (usize, usize);
+type Address = (usize, usize);
 type Entry = (Bytes, Arc<dyn Any + Send + Sync>);
 
 #[derive(Clone)]
 struct BySize;
 
-impl Weighter<Place, Entry> for BySize {
-    fn weight(&self, (_, length): &Place, _: &Entry) -> u64 {
+impl Weighter<Address, Entry> for BySize {
+    fn weight(&self, (_, length): &Address, _: &Entry) -> u64 {
         (2 * length + ENTRY_BYTES) as u64
     }
 }
 
-static DECODED: LazyLock<Cache<Place, Entry, BySize>> =
+static DECODED: LazyLock<Cache<Address, Entry, BySize>> =
     LazyLock::new(|| Cache::with_weighter(ENTRIES_EXPECTED, BYTES_MAX, BySize));
 
 /// Decodes a row, or finds its value in the cache. `what` names the row in an error.

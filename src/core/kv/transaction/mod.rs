@@ -12,6 +12,7 @@
 //! transaction that saw a pending expiry ([`Transaction::saw_pending_expiry`]) must be applied even if it
 //! writes nothing. Otherwise another reader could see the row again.
 
+mod call_cache;
 mod ceiling;
 pub(super) mod decode_cache;
 pub mod derived;
@@ -19,20 +20,19 @@ mod keys;
 pub(super) mod merge;
 pub mod overlay;
 mod proposed_rows;
-mod setup;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
 
+use self::call_cache::CallCache;
 use self::derived::coordinated::Coordinated;
 use self::derived::queue_counts;
 use self::keys::Trace;
 pub use self::keys::{Lifetime, ListRange};
 use self::merge::{Merge, RowBounds};
 use self::overlay::Overlay;
-use self::setup::Setup;
 use super::command::{Replaced, Write};
 use super::id::{BucketId, DIRECTORY};
 use super::index::{self, Catalog};
@@ -347,7 +347,7 @@ impl Transaction {
         old: Option<&Bytes>,
         value: Option<Bytes>,
     ) -> Result<()> {
-        self.overlay.setup.take_if(|_| !Setup::survives(&row));
+        self.overlay.setup.take_if(|_| !CallCache::survives(&row));
         old.into_iter().for_each(|old| self.delta.remove(&row, old.len()));
         value.iter().for_each(|value| self.delta.add(&row, value.len()));
         let bytes = row.name.len() + value.as_ref().map_or(0, Bytes::len);
@@ -435,17 +435,17 @@ impl Transaction {
 
     /// Reads a script.
     pub fn script(&mut self, name: &ScriptName) -> Result<Option<Arc<Script>>> {
-        if let Some(script) = self.setup().and_then(|setup| setup.script(name)) {
+        if let Some(script) = self.call_cache().and_then(|setup| setup.script(name)) {
             return self.count_read().map(|()| Some(script));
         }
         let Some(row) = self.row(&Row::script(name))? else { return Ok(None) };
         let script = decode_cache::decode("script", row)?;
-        self.setup().into_iter().for_each(|setup| setup.add_script(name, &script));
+        self.call_cache().into_iter().for_each(|setup| setup.add_script(name, &script));
         Ok(Some(script))
     }
 
     /// The cache that this transaction shares with its neighbours, if there is one.
-    pub(super) fn setup(&mut self) -> Option<&mut Setup> {
+    pub(super) fn call_cache(&mut self) -> Option<&mut CallCache> {
         self.overlay.setup.as_deref_mut()
     }
 
@@ -473,14 +473,14 @@ impl Transaction {
         if let Some(policy) = &self.policy {
             return Ok(Arc::clone(policy));
         }
-        if let Some(policy) = self.setup().and_then(|setup| setup.policy.clone()) {
+        if let Some(policy) = self.call_cache().and_then(|setup| setup.policy.clone()) {
             return Ok(policy);
         }
         let policy = match self.uncounted(|txn| txn.row(&Row::policy()))? {
             Some(bytes) => decode_cache::decode_with(bytes, Policy::decode)?,
             None => Arc::default(),
         };
-        self.setup().into_iter().for_each(|setup| setup.policy = Some(Arc::clone(&policy)));
+        self.call_cache().into_iter().for_each(|setup| setup.policy = Some(Arc::clone(&policy)));
         Ok(Arc::clone(self.policy.insert(policy)))
     }
 
@@ -506,7 +506,7 @@ impl Transaction {
 
     /// Reads the catalog of indexes.
     pub fn catalog(&mut self) -> Result<Option<Arc<Catalog>>> {
-        if let Some(catalog) = self.setup().and_then(|setup| setup.catalog.clone()) {
+        if let Some(catalog) = self.call_cache().and_then(|setup| setup.catalog.clone()) {
             return Ok(catalog);
         }
         if self.catalog.is_none() {

@@ -6,9 +6,9 @@
 
 use std::collections::VecDeque;
 
-use super::derived::leaves::Leaves;
+use super::call_cache::CallCache;
+use super::derived::rank_cache::RankCache;
 use super::proposed_rows::ProposedRows;
-use super::setup::Setup;
 use crate::kv::command::Write;
 use crate::kv::id::{BucketId, CommandId};
 use crate::kv::meta::{BucketMeta, Counts};
@@ -23,9 +23,9 @@ pub struct Overlay {
     /// The newest value of each written row, and the command that wrote it.
     pub(in crate::kv) rows: ProposedRows,
     /// Set while several transactions run on one view.
-    pub(super) setup: Option<Box<Setup>>,
+    pub(super) setup: Option<Box<CallCache>>,
     /// Set if its owner keeps such a cache for the bucket.
-    pub leaves: Option<Leaves>,
+    pub leaves: Option<RankCache>,
     /// True once a rank has missed that cache.
     pub wants_leaves: bool,
     /// The bucket's revision after the newest command.
@@ -79,7 +79,7 @@ impl Overlay {
     }
 
     /// Lets the next transactions share their policy, permissions and scripts, for as long as those stay the same.
-    pub fn share_setup(&mut self) {
+    pub fn share_call_cache(&mut self) {
         self.setup.get_or_insert_default();
     }
 
@@ -109,7 +109,7 @@ impl Overlay {
     /// Notes that the newest command changes the bucket's placement.
     pub fn note_placing(&mut self) {
         self.placing = Some(self.head());
-        self.leaves.iter().for_each(Leaves::clear);
+        self.leaves.iter().for_each(RankCache::clear);
     }
 
     /// Returns true while such a command is ahead of the view. Nothing may run on top of it.

@@ -9,12 +9,12 @@ use std::sync::Arc;
 
 use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::{
-    Answer, BucketId, Credential, Policy, Script, ScriptName, Transaction, authority,
+    BucketId, Credential, Policy, Response, Script, ScriptName, Transaction, authority,
 };
 use parking_lot::Mutex;
 
 use super::logs::{LogKind, Logged, Logs};
-use crate::script::{RefusedWrites, ScriptCall};
+use crate::script::{RejectedWrites, ScriptCall};
 
 /// Maximum number of scripts with failures. Beyond it, the one that failed least recently is forgotten.
 const SCRIPTS_MAX: usize = 250;
@@ -44,14 +44,14 @@ pub enum Problem {
     /// The run ended with this error, which has its traceback.
     Error(Error),
     /// The script answered this status as if all went well, although it was refused writes.
-    RefusedWrites(u16, RefusedWrites),
+    RejectedWrites(u16, RejectedWrites),
 }
 
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Problem::Error(error) => error.fmt(f),
-            Problem::RefusedWrites(_, writes) => writes.fmt(f),
+            Problem::RejectedWrites(_, writes) => writes.fmt(f),
         }
     }
 }
@@ -83,12 +83,12 @@ impl Failures {
         call: &ScriptCall,
         caller: &Caller<'_>,
         txn: &Transaction,
-        result: Result<Answer>,
-        refused_writes: RefusedWrites,
-    ) -> Result<Answer> {
+        result: Result<Response>,
+        refused_writes: RejectedWrites,
+    ) -> Result<Response> {
         let problem = match &result {
             Ok(answer) if refused_writes.count > 0 && answer.is_completed() => {
-                Problem::RefusedWrites(answer.status, refused_writes)
+                Problem::RejectedWrites(answer.status, refused_writes)
             }
             Ok(_) => return result,
             Err(error) => Problem::Error(error.clone()),
@@ -140,7 +140,7 @@ impl Failures {
         }
         if kept.runs.len() >= FAILURES_MAX {
             // A script may handle refused writes as it should, so errors stay longer.
-            let may_be_fine = |run: &FailedRun| matches!(run.problem, Problem::RefusedWrites(..));
+            let may_be_fine = |run: &FailedRun| matches!(run.problem, Problem::RejectedWrites(..));
             kept.runs.remove(kept.runs.iter().position(may_be_fine).unwrap_or(0));
         }
         kept.runs.push_back(run);

@@ -4,7 +4,7 @@ use std::collections::{HashMap, VecDeque};
 
 use kvdb_core::clock::wall_ms;
 use kvdb_core::kv::jobs::JobId;
-use kvdb_core::kv::{BucketId, Cause};
+use kvdb_core::kv::{BucketId, TraceContext};
 use parking_lot::Mutex;
 
 use crate::script::ScriptCall;
@@ -66,7 +66,7 @@ impl Logged {
 
     /// An attempt to send.
     pub fn of_send(
-        (job, cause): (&JobId, Option<Cause>),
+        (job, cause): (&JobId, Option<TraceContext>),
         time: u64,
         kind: LogKind,
         message: String,

@@ -44,7 +44,7 @@ impl Leader {
         }
     }
 
-    fn ask(&mut self, action: Action, query: &str) -> Value {
+    fn coordinate(&mut self, action: Action, query: &str) -> Value {
         let pairs = ["name=q", "payload="]
             .into_iter()
             .chain(query.split('&'))
@@ -56,11 +56,11 @@ impl Leader {
     }
 
     fn settle(&mut self, action: Action, job: &Value, query: &str) -> Value {
-        self.ask(action, &format!("receipt={}&{query}", job["receipt"].as_str().unwrap()))
+        self.coordinate(action, &format!("receipt={}&{query}", job["receipt"].as_str().unwrap()))
     }
 
     fn fail_next(&mut self, query: &str) -> Value {
-        let job = self.ask(Take, "");
+        let job = self.coordinate(Take, "");
         assert_eq!(self.settle(Nack, &job, query), json!({}));
         job
     }
@@ -124,14 +124,17 @@ fn the_counts_follow_every_change_across_an_upgrade() {
             let time = random.choice([0, 0, 0, 1, 200, 256, 30_000, 65_536, 20_000_000]).unwrap();
             let (delay, id) = (format!("delay={}", time as f64 / 1000.0), random.u8(..4));
             match random.u8(..14) {
-                0..3 => _ = leader.ask(Push, &format!("attempts={}&{delay}", 1 + id % 2)),
-                3 => _ = leader.ask(Push, &format!("id=a.{id}&attempts=1&{delay}")),
-                4..7 => taken.extend(Some(leader.ask(Take, "")).filter(Value::is_object)),
+                0..3 => _ = leader.coordinate(Push, &format!("attempts={}&{delay}", 1 + id % 2)),
+                3 => _ = leader.coordinate(Push, &format!("id=a.{id}&attempts=1&{delay}")),
+                4..7 => taken.extend(Some(leader.coordinate(Take, "")).filter(Value::is_object)),
                 7..10 if !taken.is_empty() => {
                     let job = &taken[random.usize(taken.len().saturating_sub(2)..taken.len())];
                     leader.settle(random.choice([Ack, Nack, Defer, Extend]).unwrap(), job, &delay);
                 }
-                10 => _ = leader.ask(if id == 0 { Redrive } else { Cancel }, &format!("id=a.{id}")),
+                10 => {
+                    _ = leader
+                        .coordinate(if id == 0 { Redrive } else { Cancel }, &format!("id=a.{id}"))
+                }
                 11 => _ = leader.lua("kvdb.delete(kvdb.list('q@queue:dead:')[2] or 'none')"),
                 _ => leader.now += time,
             }
@@ -153,16 +156,20 @@ fn the_counts_follow_every_change_across_an_upgrade() {
 fn a_small_job_has_one_key_and_keeps_its_receipt_and_its_ttl() {
     let mut leader = leader();
     let [first, second] =
-        ["a\nb", "c"].map(|own| leader.ask(Push, &format!("payload={own}"))["id"].clone());
-    let job = leader.ask(Take, "ttl=600");
+        ["a\nb", "c"].map(|own| leader.coordinate(Push, &format!("payload={own}"))["id"].clone());
+    let job = leader.coordinate(Take, "ttl=600");
     assert_eq!((&job["payload"], leader.read().counts().keys), (&json!("a\nb"), 2));
-    assert_eq!(leader.ask(Push, &format!("id={}", first.as_str().unwrap()))["duplicate"], true);
-    let cancelled = [first, second]
-        .map(|id| leader.ask(Cancel, &format!("id={}", id.as_str().unwrap()))["cancelled"].clone());
+    assert_eq!(
+        leader.coordinate(Push, &format!("id={}", first.as_str().unwrap()))["duplicate"],
+        true
+    );
+    let cancelled = [first, second].map(|id| {
+        leader.coordinate(Cancel, &format!("id={}", id.as_str().unwrap()))["cancelled"].clone()
+    });
     assert_eq!(cancelled, [false, true]);
     leader.settle(Extend, &job, "");
     leader.now += 599_999;
-    assert_eq!(leader.ask(Take, ""), 204);
+    assert_eq!(leader.coordinate(Take, ""), 204);
     assert_eq!([Ack, Ack].map(|ack| leader.settle(ack, &job, "")), [json!({}), json!(409)]);
     assert_eq!(leader.read().counts().keys, 0);
 }
@@ -171,22 +178,22 @@ fn a_small_job_has_one_key_and_keeps_its_receipt_and_its_ttl() {
 #[test]
 fn only_failures_use_attempts_and_a_redrive_keeps_the_options() {
     let mut leader = leader();
-    leader.ask(Push, "id=o.7&attempts=3&backoff=2&payload=first");
+    leader.coordinate(Push, "id=o.7&attempts=3&backoff=2&payload=first");
     for error in ["old".to_owned(), "é".repeat(600)] {
         for (attempt, pause) in [(1, 2000), (2, 4000), (3, 1)] {
-            let job = leader.ask(Take, "");
+            let job = leader.coordinate(Take, "");
             leader.settle(Defer, &job, "");
-            assert_eq!(leader.ask(Push, "id=o.7"), json!({"id": "o.7", "duplicate": true}));
+            assert_eq!(leader.coordinate(Push, "id=o.7"), json!({"id": "o.7", "duplicate": true}));
             assert_eq!(leader.fail_next(&format!("error={error}"))["attempt"], attempt);
             leader.now += pause - 1;
-            assert_eq!(leader.ask(Take, ""), 204);
+            assert_eq!(leader.coordinate(Take, ""), 204);
             leader.now += 1;
         }
         let error = if error == "old" { error } else { "é".repeat(498) + "…" };
         let letter = json!({"id": "o.7", "payload": "first", "error": error, "attempts": 3, "failed_at": leader.now - 1});
         assert_eq!(leader.dead(), json!([letter]));
         assert_eq!(
-            ["id=o", "id=o.7"].map(|id| leader.ask(Redrive, id)["redriven"].clone()),
+            ["id=o", "id=o.7"].map(|id| leader.coordinate(Redrive, id)["redriven"].clone()),
             [0, 1]
         );
     }
@@ -197,7 +204,7 @@ fn only_failures_use_attempts_and_a_redrive_keeps_the_options() {
 fn a_reused_id_replaces_no_payload() {
     let mut leader = leader();
     for payload in ["a", "b"] {
-        leader.ask(Push, &format!("id=7&attempts=1&payload={payload}"));
+        leader.coordinate(Push, &format!("id=7&attempts=1&payload={payload}"));
         leader.fail_next("");
     }
     assert_eq!(
@@ -206,9 +213,9 @@ fn a_reused_id_replaces_no_payload() {
         ),
         json!(["7", true])
     );
-    assert_eq!(leader.ask(Redrive, ""), json!({"redriven": 2}));
-    assert_eq!([(); 3].map(|()| leader.ask(Take, "")["payload"].clone()), ["c", "a", "b"]);
-    assert_eq!(Leader::new().ask(Push, "id=7"), 409);
+    assert_eq!(leader.coordinate(Redrive, ""), json!({"redriven": 2}));
+    assert_eq!([(); 3].map(|()| leader.coordinate(Take, "")["payload"].clone()), ["c", "a", "b"]);
+    assert_eq!(Leader::new().coordinate(Push, "id=7"), 409);
 }
 
 // sidekiq/sidekiq#6481
@@ -220,15 +227,15 @@ fn many_dead_jobs_hide_no_live_one_and_are_redriven_once() {
         200
     );
     leader.now += 30_000;
-    leader.ask(Push, "payload=new");
+    leader.coordinate(Push, "payload=new");
     assert_eq!(
-        [leader.ask(Take, "")["payload"].clone(), leader.ask(Take, "")],
+        [leader.coordinate(Take, "")["payload"].clone(), leader.coordinate(Take, "")],
         [json!("new"), json!(204)]
     );
-    let first = leader.ask(Redrive, "");
+    let first = leader.coordinate(Redrive, "");
     leader.fail_next("");
     assert_eq!(
-        leader.ask(Redrive, &format!("cursor={}", first["cursor"].as_str().unwrap())),
+        leader.coordinate(Redrive, &format!("cursor={}", first["cursor"].as_str().unwrap())),
         json!({"redriven": 100})
     );
     assert_eq!(leader.counts(), [599, 0, 1, 1]);
@@ -275,7 +282,7 @@ fn a_consuming_script_loses_only_the_job_that_makes_it_fail() {
 #[test]
 fn a_rejected_call_uses_an_attempt_only_in_a_strict_bucket() {
     let mut leader = leader();
-    leader.ask(Push, "attempts=1");
+    leader.coordinate(Push, "attempts=1");
     for (strict, counts) in [(false, [1, 0, 0, 0]), (true, [0, 0, 0, 1])] {
         leader.operate(Operation::ChangePolicy(
             PolicyPatch { strict: Some(strict), ..Default::default() }.into(),
@@ -295,14 +302,14 @@ fn a_full_bucket_has_a_bounded_allowance_for_locks_and_limits() {
     leader.operate(Operation::ChangePolicy(
         PolicyPatch { max_keys: Some(3), ..Default::default() }.into(),
     ));
-    assert_eq!([Push, Push].map(|push| leader.ask(push, "").is_object()), [true, false]);
+    assert_eq!([Push, Push].map(|push| leader.coordinate(push, "").is_object()), [true, false]);
     assert_eq!(leader.lua("lock.acquire('l') kvdb.set('k', 1)"), 413);
     assert_eq!(leader.lua("lock.acquire('l') queue.take('q')"), 200);
     assert_eq!(leader.lua("kvdb.set('l@once:9:0', '', { ttl = 9 })"), 200);
     assert_eq!(leader.lua("kvdb.set('l@once:x', '')"), 413);
     let fits = |number: &usize| {
         leader
-            .ask([Acquire, Consume][number % 2], &format!("name={number}&limit=1&per=9"))
+            .coordinate([Acquire, Consume][number % 2], &format!("name={number}&limit=1&per=9"))
             .is_object()
     };
     assert_eq!((0..200).take_while(fits).count(), 98);
@@ -315,15 +322,15 @@ fn a_release_grants_the_lock_to_an_attended_place_for_a_short_ttl() {
         [(Attend, 15, Turn::Fresh), (Attend, 45, Turn::Held), (Join, 15, Turn::Held)]
     {
         let mut leader = leader();
-        let first = leader.ask(Acquire, "client=host:1")["token"].clone();
-        let next = leader.ask(action, &format!("ttl={ttl}"))["token"].as_u64().unwrap();
+        let first = leader.coordinate(Acquire, "client=host:1")["token"].clone();
+        let next = leader.coordinate(action, &format!("ttl={ttl}"))["token"].as_u64().unwrap();
         let line = inspect::line(&mut leader.read(), &page("q")).unwrap().places;
         assert_eq!(
             (line[0].client.as_deref(), line[1].token, line[1].expires_in),
             (Some("host:1"), next, 15.0)
         );
         leader.now += 4000;
-        leader.ask(Release, &format!("token={first}"));
+        leader.coordinate(Release, &format!("token={first}"));
         // A follower that sees the release late must not take the place for fresh.
         for (lag, expected) in [(0, granted), (501, Turn::Held), (14_499, Turn::Lost)] {
             leader.now += lag;
@@ -366,9 +373,9 @@ fn an_exhausted_job_of_a_failed_batch_does_not_hide_the_next() {
     let mut leader = leader();
     leader.lua("queue.push('q', 'a', {attempts = 1}) queue.push('q', 'b')");
     assert_eq!(leader.lua("queue.take('q') queue.take('q') error('failed')"), 500);
-    let [_, second] = ["ttl=1", "ttl=2"].map(|ttl| leader.ask(Take, ttl));
+    let [_, second] = ["ttl=1", "ttl=2"].map(|ttl| leader.coordinate(Take, ttl));
     leader.now += 3000;
-    let again = leader.ask(Take, "");
+    let again = leader.coordinate(Take, "");
     assert_eq!((&again["id"], &again["attempt"]), (&second["id"], &json!(2)));
 }
 
@@ -386,9 +393,9 @@ fn a_backlog_far_above_any_quota_can_be_drained() {
         };
         leader.operate(Operation::ChangePolicy(policy.into()));
         leader.quotas = [node_keys, node_bytes];
-        assert_eq!(leader.ask(Push, ""), 413);
+        assert_eq!(leader.coordinate(Push, ""), 413);
         for action in [Extend, Defer, Nack] {
-            let job = leader.ask(Take, "");
+            let job = leader.coordinate(Take, "");
             assert!(job.is_object() && leader.settle(action, &job, "").is_object(), "{job}");
         }
         assert_eq!(leader.lua("queue.take('q') kvdb.set('k', 1)"), 413);
@@ -408,7 +415,7 @@ fn a_backlog_far_above_any_quota_can_be_drained() {
 fn an_import_has_the_same_counts_in_either_order_of_its_keys() {
     let mut source = leader();
     for query in ["id=leased", "", "id=due", "id=delayed&delay=9", "delay=9"] {
-        source.ask(Push, query);
+        source.coordinate(Push, query);
     }
     source.lua("queue.take('q') queue.take('q')");
     let mut keys = Vec::from_iter(source.exported());
@@ -426,7 +433,7 @@ fn an_import_has_the_same_counts_in_either_order_of_its_keys() {
 fn a_migration_that_fails_after_a_take_uses_an_attempt() {
     let mut leader = leader();
     leader.lua("kvdb.set('k', 1) if queue.take('q') then error('boom') end");
-    leader.ask(Push, "attempts=1");
+    leader.coordinate(Push, "attempts=1");
     let start = kv::migration::Start { prefix: "k".to_owned(), ..Default::default() };
     leader.operate(Operation::Migrate(name("s"), Some(Box::new(start))));
     let call = call("s", HttpRequest::default()).of_kind(crate::script::CallKind::Migration);
@@ -456,7 +463,7 @@ fn the_growth_of_jobs_pays_for_no_other_write() {
 #[test]
 fn far_above_the_quota_of_a_node_a_queue_works_but_cannot_grow_for_ever() {
     let mut leader = leader();
-    leader.ask(Push, "");
+    leader.coordinate(Push, "");
     for key in 0..17 {
         assert_eq!(leader.lua(&format!("kvdb.set('{key}', string.rep('x', 2^20))")), 200);
     }
@@ -487,6 +494,6 @@ fn far_above_the_quota_of_a_node_a_queue_works_but_cannot_grow_for_ever() {
         leader.fail_next(&format!("error={}", letter.repeat(999)));
         assert!(leader.read().counts().bytes < before, "{letter:?}");
     }
-    assert_eq!(leader.ask(Redrive, ""), 413);
+    assert_eq!(leader.coordinate(Redrive, ""), 413);
     assert_eq!(leader.counts(), [0, 0, 1, 3]);
 }

@@ -15,10 +15,10 @@
 //! A request takes `as=KEY` (default `s`), `key=IDEMPOTENCY-KEY`, and `apply=no` to leave its command in the overlay.
 //! `make golden` rewrites the expected output: read the difference.
 
+mod call_cache;
 mod coordination;
 mod golden;
 mod reruns;
-mod setup;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -134,7 +134,7 @@ impl Leader {
         if self.proposed.iter().all(|command| command.bucket != bucket) {
             overlay.trim(&meta);
         }
-        overlay.share_setup();
+        overlay.share_call_cache();
         let limits = Limits {
             script: crate::script::Limits {
                 fuel: 100_000,

@@ -9,7 +9,7 @@ use crate::script::arguments::string_or_none;
 use crate::script::host::Host;
 use crate::script::luau::binding::function;
 use crate::script::luau::{fallible, raw};
-use crate::script::outline::{Place, advise_ignored};
+use crate::script::outline::{Location, advise_ignored};
 use crate::script::{hints, numbers, value};
 
 /// The functions below `kvdb`, by their maximum number of arguments. `key`, `log`, `print` and `say` take any number.
@@ -111,7 +111,7 @@ pub(in crate::script) fn globals_metatable(lua: &Lua, host: &Rc<Host>) -> mlua::
         let Some(name) = string_or_none(&name).filter(|_| host.wants_advice()) else {
             return Ok(());
         };
-        match Place::running(host, lua)? {
+        match Location::running(host, lua)? {
             Some(place) if place.never_assigns(&name) => host.advise(lua, &hints::undefined(&name)),
             _ => Ok(()),
         }

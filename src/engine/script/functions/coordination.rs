@@ -156,9 +156,9 @@ fn results(host: &Host, lua: &Lua, action: Action, reply: Reply) -> mlua::Result
     match reply {
         Reply::Done | Reply::Redriven(..) => ().into_lua_multi(lua),
         Reply::Nothing | Reply::Holder(None) => Value::Nil.into_lua_multi(lua),
-        Reply::Place(token, _) if action == Action::Acquire => (token as f64).into_lua_multi(lua),
-        Reply::Place(_, held) if action == Action::Renew => held.into_lua_multi(lua),
-        Reply::Place(token, held) => (token as f64, held).into_lua_multi(lua),
+        Reply::Waiter(token, _) if action == Action::Acquire => (token as f64).into_lua_multi(lua),
+        Reply::Waiter(_, held) if action == Action::Renew => held.into_lua_multi(lua),
+        Reply::Waiter(token, held) => (token as f64, held).into_lua_multi(lua),
         Reply::Holder(Some((token, value))) => {
             (token as f64, text(value.as_bytes())?).into_lua_multi(lua)
         }

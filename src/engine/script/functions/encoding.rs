@@ -157,7 +157,7 @@ fn equal(host: &Host, lua: &Lua, (a, b): (Value, Value)) -> mlua::Result<bool> {
     }
     let digest = |position, value| {
         let mut hash = Sha256::new();
-        in_pieces(host, &text(host, lua, "equal", position, value)?.as_bytes(), |piece| {
+        in_chunks(host, &text(host, lua, "equal", position, value)?.as_bytes(), |piece| {
             hash.update(piece)
         })?;
         mlua::Result::Ok(<[u8; 32]>::from(hash.finalize()))
@@ -181,7 +181,7 @@ fn decode(host: &Host, lua: &Lua, encoded: Value) -> mlua::Result<MultiValue> {
 fn sha256(host: &Host, lua: &Lua, bytes: Value) -> mlua::Result<String> {
     let bytes = text(host, lua, "sha256", 1, &bytes)?;
     let mut hash = Sha256::new();
-    in_pieces(host, &bytes.as_bytes(), |piece| hash.update(piece))?;
+    in_chunks(host, &bytes.as_bytes(), |piece| hash.update(piece))?;
     Ok(hex::encode(hash.finalize()))
 }
 
@@ -195,7 +195,7 @@ fn hmac(host: &Host, lua: &Lua, (key, bytes, hash): (Value, Value, Value)) -> ml
         "sha512" => hmac::HMAC_SHA512,
         // 0.3 ignored the argument, and scripts have stored those results.
         name @ ("md5" | "sha224" | "sha384") => {
-            host.doubt(lua, &format!("`kvdb.hmac` has no {name}, and uses SHA-256: pass \"sha1\", \"sha256\" or \"sha512\""))?;
+            host.warn_or_fail(lua, &format!("`kvdb.hmac` has no {name}, and uses SHA-256: pass \"sha1\", \"sha256\" or \"sha512\""))?;
             hmac::HMAC_SHA256
         }
         name if name == "sha256" || hash.is_nil() => hmac::HMAC_SHA256,
@@ -210,7 +210,7 @@ fn hmac(host: &Host, lua: &Lua, (key, bytes, hash): (Value, Value, Value)) -> ml
     let bytes = text(host, lua, "hmac", 2, &bytes)?;
     host.budget.charge_bytes(key.as_bytes().len())?;
     let mut mac = hmac::Context::with_key(&hmac::Key::new(algorithm, &key.as_bytes()));
-    in_pieces(host, &bytes.as_bytes(), |piece| mac.update(piece))?;
+    in_chunks(host, &bytes.as_bytes(), |piece| mac.update(piece))?;
     let mac = mac.sign();
     // The script's own comparison cannot be observed.
     let is_valid = |request: &HttpRequest| has_signature(&request.headers, mac.as_ref());
@@ -227,7 +227,7 @@ fn has_signature(headers: &[(SmolStr, SmolStr)], mac: &[u8]) -> bool {
 }
 
 /// Works on large data in pieces and pays for each piece first, so that limits hold between two of them.
-fn in_pieces(host: &Host, bytes: &[u8], mut work: impl FnMut(&[u8])) -> mlua::Result<()> {
+fn in_chunks(host: &Host, bytes: &[u8], mut work: impl FnMut(&[u8])) -> mlua::Result<()> {
     host.budget.charge(1)?;
     for piece in bytes.chunks(HASH_BYTES) {
         host.budget.charge_bytes(piece.len())?;

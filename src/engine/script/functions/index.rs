@@ -157,7 +157,7 @@ fn list(call: &mut Call<'_>) -> mlua::Result<MultiValue> {
         call.query(&["start", "stop", "reverse", "limit", "cursor", "skip", "values", "partial"])?;
     let page = call.read(|reader, txn| reader.list(txn, &query, &paging))?;
     if page.has_other_type {
-        call.host.doubt(call.lua, OTHER_TYPE)?;
+        call.host.warn_or_fail(call.lua, OTHER_TYPE)?;
     } else if page.keys.is_empty() {
         call.check_bounds(&query)?;
         call.check_values(&query.values)?;
@@ -268,7 +268,7 @@ impl Call<'_> {
 
     fn check_bounds(&self, query: &Query<'_>) -> mlua::Result<()> {
         let is_wrong = self.read(|reader, txn| reader.has_wrong_bound(txn, query))?;
-        if is_wrong { self.host.doubt(self.lua, OTHER_TYPE) } else { Ok(()) }
+        if is_wrong { self.host.warn_or_fail(self.lua, OTHER_TYPE) } else { Ok(()) }
     }
 
     /// Reports a value that has matched nothing because of its type.
@@ -305,7 +305,7 @@ impl Call<'_> {
             return Ok(());
         }
         self.host.rejections.borrow_mut().raised = Some(Error::invalid(EMPTY_FILTER));
-        self.host.doubt(self.lua, EMPTY_FILTER)
+        self.host.warn_or_fail(self.lua, EMPTY_FILTER)
     }
 
     /// Reads the values of the leading fields: none, one, or a list.

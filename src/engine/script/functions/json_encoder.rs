@@ -51,7 +51,7 @@ pub(super) fn to_text(
             Err(Failed::Stop(error)) => Err(error),
         })?;
     if encoder.has_rounded {
-        host.doubt(lua, ROUNDED)?;
+        host.warn_or_fail(lua, ROUNDED)?;
     }
     if let Some(key) = encoder.number_key.filter(|_| done.is_ok()) {
         host.advise(lua, &format!("the number key {key} becomes the string \"{key}\" in JSON, and is not found as a number afterwards: use `tostring(key)`, or an array without gaps"))?;

@@ -30,7 +30,7 @@ pub(super) fn install(lua: &Lua, host: &Rc<Host>) -> mlua::Result<()> {
         with_detour(lua, &original, &other)
     };
     let report_copy = |host: &Host, lua: &Lua, is_known: bool| match is_known {
-        true => host.doubt(lua, COPIED),
+        true => host.warn_or_fail(lua, COPIED),
         false => Err(raise(lua, COPIED)),
     };
     let helpers = lua.create_table_from([

@@ -58,7 +58,7 @@ impl KeyOptions {
                 if std::mem::replace(&mut is_reported, true) {
                     Ok(())
                 } else {
-                    host.doubt(lua, problem)
+                    host.warn_or_fail(lua, problem)
                 }
             };
             known.for_each_known(fields, |name, value| options.set(name, value), unknown)?;
@@ -80,7 +80,7 @@ impl KeyOptions {
                 ignored,
             )?;
         } else if !table.is_nil() && !table.is_table() {
-            host.doubt(lua, &ignored())?;
+            host.warn_or_fail(lua, &ignored())?;
         }
         options.checked(lua)
     }

@@ -18,7 +18,7 @@ use crate::script::luau::stack::{LIBRARY, raise};
 use crate::script::luau::{compile, compiled};
 use crate::script::messages::{caught_message, caught_text, mask_if_cut};
 use crate::script::numbers::integer;
-use crate::script::outline::Place;
+use crate::script::outline::Location;
 use crate::script::random::{between, float};
 use crate::script::value::unwrapped;
 
@@ -214,9 +214,9 @@ fn is_from_clock(host: &Host, lua: &Lua, seed: f64) -> mlua::Result<bool> {
     }
     let now = (host.session()?.now / 1000) as f64;
     let is_time = (0..10).any(|digits| (now..=now + 1.0).contains(&(seed / 10f64.powi(digits))));
-    let mixes_time = |line: Place| {
+    let mixes_time = |line: Location| {
         ["time", "clock", "now"].iter().any(|name| line.calls(name))
             && ((seed >= now && seed % 60_000.0 != 0.0) || line.calls("reverse"))
     };
-    Ok(is_time || Place::running(host, lua)?.is_some_and(mixes_time))
+    Ok(is_time || Location::running(host, lua)?.is_some_and(mixes_time))
 }

@@ -9,7 +9,6 @@
 //!   unless it has called `kvdb.strict()`.
 //! - A limit, or damaged data, ends the call.
 
-mod answer;
 mod app;
 mod cached;
 mod checks;
@@ -35,6 +34,7 @@ mod packing;
 mod records;
 mod request;
 mod require;
+mod response;
 mod tokens;
 
 use std::rc::Rc;
@@ -84,7 +84,7 @@ pub(super) fn kvdb(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     let var_mt = request::vars_metatable(lua, host)?;
     kvdb.raw_set("json", json)?;
     encoding::register(lua, host, &kvdb)?;
-    answer::register(lua, host, &kvdb, &info_mt)?;
+    response::register(lua, host, &kvdb, &info_mt)?;
     log::register(lua, host, &kvdb, &info_mt)?;
     checks::install(lua, host, &kvdb, info_mt)?;
     let read = function(lua, host, move |host, lua, (fields, name): (Table, Argument)| {
@@ -123,7 +123,7 @@ fn field(
     };
     let form_error = session.request.app.as_ref().and_then(|app| app.form_error.as_ref());
     let table = match (&name[..], form_error, session.kind.job()) {
-        (b"status", ..) => return just(answer::read_status(session)),
+        (b"status", ..) => return just(response::read_status(session)),
         (b"var", Some(why), _) => return Err(host.budget.fail(Error::invalid(why))),
         (b"var", None, _) => {
             keep(request::vars_bytes(session), &|stack| request::push_vars(stack, session, var_mt))
@@ -144,7 +144,7 @@ fn field(
 
 fn assign(host: &Host, lua: &Lua, name: &Value, value: &Value) -> mlua::Result<()> {
     match string_or_none(name).as_deref() {
-        Some("status") => answer::write_status(host, lua, value),
+        Some("status") => response::write_status(host, lua, value),
         name => Err(raise(lua, &format!("`kvdb.{}` cannot be assigned", name.unwrap_or("?")))),
     }
 }

@@ -139,13 +139,14 @@ impl Budget {
         }
         let large = used > self.idle_bytes.get() + LARGE_HEAP_BYTES;
         let weight = if large { LARGE_HEAP_WEIGHT } else { 1 };
-        self.spend(1, weight.max(self.step_weight.get())).inspect_err(|_| self.note_place(lua))?;
+        self.spend(1, weight.max(self.step_weight.get()))
+            .inspect_err(|_| self.note_location(lua))?;
         Ok(VmState::Continue)
     }
 
     /// Collects garbage, and asks the watchdog afterwards, as this takes time.
     fn collect_garbage(&self, lua: &Lua) -> mlua::Result<()> {
-        self.note_place(lua);
+        self.note_location(lua);
         // mlua clears the interrupted frame to raise an error, so the script must not continue.
         lua.gc_collect().map_err(|_| self.out_of_memory())?;
         let (used, max) = (lua.used_memory(), self.limits.memory_bytes);
@@ -156,12 +157,12 @@ impl Budget {
     }
 
     /// Notes the line of the script, for the message of a limit.
-    pub(in crate::script) fn note_place(&self, lua: &Lua) {
+    pub(in crate::script) fn note_location(&self, lua: &Lua) {
         *self.place.borrow_mut() = stack::script_line(lua);
     }
 
     /// Adds the line of the script to the error of a limit.
-    pub(in crate::script) fn with_place(&self, error: Error) -> Error {
+    pub(in crate::script) fn with_location(&self, error: Error) -> Error {
         match (error, self.place.take()) {
             (Error::ScriptLimit { limit, max }, Some(place)) => {
                 Error::ScriptLimit { limit, max: format!("{max}, reached in {place}") }
@@ -218,10 +219,10 @@ impl Budget {
             return Ok(());
         }
         self.until_watchdog.set(WATCHDOG_STEPS);
-        self.ask_watchdog()
+        self.check_watchdog()
     }
 
-    fn ask_watchdog(&self) -> mlua::Result<()> {
+    fn check_watchdog(&self) -> mlua::Result<()> {
         self.sampler.watch(self.fuel_used(), &self.limits);
         let watchdog = self.watchdog.borrow().clone();
         match watchdog.map_or(Ok(()), |watchdog| watchdog.check()) {
@@ -265,7 +266,7 @@ impl Budget {
         let error = self.classify(lua, error);
         let error = if is_out_of_memory(&error) { self.out_of_memory() } else { error };
         if self.stopped.get() && self.place.borrow().is_none() {
-            self.note_place(lua);
+            self.note_location(lua);
         }
         error
     }

@@ -116,9 +116,9 @@ unsafe fn text_at<'s>(state: *mut ffi::lua_State, index: c_int) -> Option<&'s [u
 }
 
 /// The results of a host function, which must return them at once.
-pub(in crate::script) struct Results(Place);
+pub(in crate::script) struct Results(Location);
 
-enum Place {
+enum Location {
     /// The values above the first slot, up to the second.
     Stack(Slot, Slot),
     References(MultiValue),
@@ -138,13 +138,13 @@ pub(in crate::script) fn results(
             let mut stack = Stack { lua, room: 0, state: lua.exec_raw_lua(RawLua::state) };
             let below = stack.top();
             work(&mut stack)?;
-            return Ok(Results(Place::Stack(below, stack.top())));
+            return Ok(Results(Location::Stack(below, stack.top())));
         }
         let mut result = Ok(());
         // SAFETY: as in `with_stack`.
         let values =
             unsafe { lua.exec_raw((), |state| result = work(&mut Stack { lua, room: 0, state })) };
-        result.and(values).map(|values| Results(Place::References(values)))
+        result.and(values).map(|values| Results(Location::References(values)))
     })
 }
 
@@ -165,8 +165,8 @@ pub(in crate::script) fn briefly(
 impl IntoLuaMulti for Results {
     fn into_lua_multi(self, _: &Lua) -> mlua::Result<MultiValue> {
         match self.0 {
-            Place::References(values) => Ok(values),
-            Place::Stack(..) => Err(mlua::Error::StackError),
+            Location::References(values) => Ok(values),
+            Location::Stack(..) => Err(mlua::Error::StackError),
         }
     }
 
@@ -174,8 +174,8 @@ impl IntoLuaMulti for Results {
         // SAFETY: mlua passes the running thread. The count is of values that are on its stack.
         unsafe {
             match self.0 {
-                Place::References(values) => values.push_into_stack_multi(lua),
-                Place::Stack(Slot(below), Slot(top)) => {
+                Location::References(values) => values.push_into_stack_multi(lua),
+                Location::Stack(Slot(below), Slot(top)) => {
                     assert!(
                         below <= top && top == ffi::lua_gettop(lua.state()),
                         "the stack changed"

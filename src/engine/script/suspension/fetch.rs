@@ -4,7 +4,7 @@
 //! with that request would then go to the next item. Instead they are *withdrawn*, and the script runs again without them.
 
 use kvdb_core::kv::jobs::{Endpoint, Request, Response, Send};
-use kvdb_core::kv::{Cause, Secrets};
+use kvdb_core::kv::{Secrets, TraceContext};
 
 use crate::script::random::{History, Origin, Suffixes, find_suffixes};
 
@@ -18,7 +18,7 @@ pub struct Fetch {
     /// The secrets that an error must not quote.
     pub masked: Secrets,
     /// The request whose script sends it.
-    pub cause: Option<Cause>,
+    pub cause: Option<TraceContext>,
     /// True if the script has chosen the idempotency key.
     pub(in crate::script) has_own_key: bool,
     /// The time and the revision that the run saw.

@@ -167,7 +167,7 @@ fn a_machine_that_ran_out_of_memory_is_replaced() {
     let mut world = tight();
     world.limited("('x'):rep(1e8)");
     assert_eq!(world.prints("kvdb.print(1)"), "1");
-    assert_eq!(world.vm.machines_made(), 2);
+    assert_eq!(world.vm.vms_made(), 2);
 }
 
 #[test]

@@ -40,7 +40,7 @@ use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::keyspace;
 use kvdb_core::kv::memory::MemoryStore;
 use kvdb_core::kv::{
-    Answer, BucketId, BucketMeta, CommandId, Grant, PolicyPatch, Record, Row, Script, ScriptName,
+    BucketId, BucketMeta, CommandId, Grant, PolicyPatch, Record, Response, Row, Script, ScriptName,
     Store, Table, Transaction, Write, transaction,
 };
 use kvdb_core::testing::cpu_time;
@@ -77,7 +77,7 @@ struct World {
 /// The result of a call.
 #[derive(Debug)]
 struct Outcome {
-    result: Result<Answer>,
+    result: Result<Response>,
     /// Written keys with their new values; `None` for a deleted key.
     writes: Vec<(String, Option<String>)>,
     /// All written rows, including those that are no keys.

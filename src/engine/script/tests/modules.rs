@@ -25,7 +25,7 @@ fn a_module_runs_once_per_call() {
     assert_eq!(world.prints(source), "1 true5");
     // The next call runs it again.
     assert_eq!(world.prints(source), "1 true5");
-    assert_eq!(world.vm.machines_made(), 1);
+    assert_eq!(world.vm.vms_made(), 1);
 }
 
 #[test]

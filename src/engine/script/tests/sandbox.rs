@@ -128,7 +128,7 @@ fn a_call_leaves_nothing_for_the_next_one() {
     let twice = "n = (n or 0) + 1; function f() m = (m or 0) + 1 return m end kvdb.print(n, f())";
     assert_eq!(world.prints(twice), "11");
     assert_eq!(world.prints(twice), "11");
-    assert_eq!(world.vm.machines_made(), 1);
+    assert_eq!(world.vm.vms_made(), 1);
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn a_call_that_a_limit_ended_leaves_nothing() {
     let mut world = World::new(Limits { fuel: 100_000, ..limits() });
     assert_eq!(world.limited("kvdb.set('a', 'b') while true do end"), "fuel");
     assert_eq!(world.prints("kvdb.print(kvdb.get('a'))"), "nil");
-    assert_eq!(world.vm.machines_made(), 2);
+    assert_eq!(world.vm.vms_made(), 2);
 }
 
 #[test]
@@ -375,7 +375,7 @@ fn a_machine_is_replaced_after_many_calls() {
     for _ in 0..10_001 {
         world.run("kvdb.print(1)").result.unwrap();
     }
-    assert_eq!(world.vm.machines_made(), 2);
+    assert_eq!(world.vm.vms_made(), 2);
 }
 
 #[test]

@@ -10,7 +10,9 @@ use kvdb_core::api::data::RUN_FIELDS;
 use kvdb_core::api::paths;
 use kvdb_core::encoding::shared_copy;
 use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::{BucketName, Cause, Credential, IdempotencyKey, Operation, ScriptName, json};
+use kvdb_core::kv::{
+    BucketName, Credential, IdempotencyKey, Operation, ScriptName, TraceContext, json,
+};
 use kvdb_engine::eval::BucketRequest;
 use kvdb_engine::script::{CallKind, HttpRequest, REMOTE_ADDR, ScriptCall};
 use kvdb_node::executor;
@@ -43,7 +45,7 @@ pub(super) struct Parser {
     vars: BTreeMap<SmolStr, Bytes>,
     cookies: Vec<u8>,
 
-    cause: Cause,
+    cause: TraceContext,
     value_bytes_max: usize,
     /// True if the query requests a dry run. A script may implement one; an operation would be applied.
     wants_dry_run: bool,

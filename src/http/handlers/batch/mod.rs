@@ -171,7 +171,7 @@ impl Batch {
             self.last_outcome = Instant::now();
         }
         for result in ready {
-            match (executor::is_refusal(&result), self.results.was_full()) {
+            match (executor::is_rejection(&result), self.results.was_full()) {
                 (false, _) => self.write(&result),
                 (true, false) => return self.end_with(&result),
                 (true, true) if self.is_relayed => {
@@ -203,7 +203,7 @@ impl Batch {
             self.results.release(result);
         }
         if let Err(failure) = result {
-            self.server.node.stop_if_damaged(&failure.error);
+            self.server.node.stop_if_corrupt(&failure.error);
         }
         self.output.push(&self.server.admission, &self.bucket, kind, result);
     }

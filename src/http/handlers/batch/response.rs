@@ -11,7 +11,7 @@ use http::StatusCode;
 use kvdb_core::api::{Applied, BatchResponse, ErrorCode, Headers, text_fields};
 use kvdb_core::error::{Error, Failure, Missing};
 use kvdb_core::kv::json::{self, end_line};
-use kvdb_core::kv::{Answer, BucketName, Results};
+use kvdb_core::kv::{self, BucketName, Results};
 use kvdb_engine::eval::CallResult;
 use kvdb_replica::metrics;
 use serde_json::value::RawValue;
@@ -119,7 +119,7 @@ pub(super) fn write_line(text: &mut Vec<u8>, response: &BatchResponse) {
     end_line(text, start);
 }
 
-fn describe(kind: Kind, answer: &Answer) -> BatchResponse<'_> {
+fn describe(kind: Kind, answer: &kv::Response) -> BatchResponse<'_> {
     let applied = if answer.is_completed() { Applied::Yes } else { Applied::No };
     let mut response = BatchResponse::new(answer.status, applied);
     response.replayed = answer.idempotency_replayed;

@@ -75,7 +75,7 @@ pub(super) fn move_behind(range: &mut ListRange, key: &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use kvdb_core::testing::{damage, encode_damaged, fuzz, with_checksum};
+    use kvdb_core::testing::{corruption, encode_corrupted, fuzz, with_checksum};
     use proptest::collection::vec;
     use proptest::prelude::*;
 
@@ -130,11 +130,11 @@ mod tests {
     /// The checksum does not protect: a client can forge a cursor with a valid one.
     #[test]
     fn fuzz_forged_cursors_are_refused_or_harmless() {
-        let cursors = (vec(any::<u8>(), 0..40), damage(4), any::<bool>());
-        fuzz(300, cursors, |(bytes, damage, made_up)| {
+        let cursors = (vec(any::<u8>(), 0..40), corruption(4), any::<bool>());
+        fuzz(300, cursors, |(bytes, corruption, made_up)| {
             let good = Cursor::behind(b"p:5", &range("p:", false), 7);
             let bytes =
-                if made_up { with_checksum(&bytes) } else { encode_damaged(&good, &damage) };
+                if made_up { with_checksum(&bytes) } else { encode_corrupted(&good, &corruption) };
             for text in [BASE64_URL_SAFE_NO_PAD.encode(&bytes).into_bytes(), bytes] {
                 match Cursor::parse(&text) {
                     Ok(cursor) => {

@@ -30,10 +30,10 @@ pub(super) fn stream_list(node: Node, listing: Listing) -> Body {
     tokio::spawn(async move {
         let sent = tokio::select! {
             sent = sending => sent,
-            () = node.group().damaged() => Err(Error::Conflict("the node's data is corrupt".to_owned())),
+            () = node.group().until_corrupt() => Err(Error::Conflict("the node's data is corrupt".to_owned())),
         };
         if let Err(error) = sent {
-            node.stop_if_damaged(&error);
+            node.stop_if_corrupt(&error);
             tracing::debug!(target: "kvdb::http::handlers::list::stream", %error, "a list broke off");
         }
     });

@@ -13,7 +13,7 @@ use http::header::VARY;
 use http::{HeaderName, HeaderValue, Method};
 use kvdb_core::api::{Applied, paths};
 use kvdb_core::error::Error;
-use kvdb_core::kv::Answer;
+use kvdb_core::kv::Response;
 use kvdb_node::services::{Encoding, LiveCall, LiveStream};
 use kvdb_replica::metrics;
 
@@ -21,7 +21,7 @@ use super::watch::event_stream;
 use crate::request::head::RequestHead;
 use crate::request::websocket::Handshake;
 use crate::response::format::accepts;
-use crate::response::{self, Outcome, from_answer, with_applied, with_headers_of};
+use crate::response::{self, Outcome, from_call_response, with_applied, with_headers_of};
 use crate::server::admission::BucketPermit;
 use crate::server::state::ServerState;
 
@@ -44,10 +44,10 @@ pub(crate) fn respond(
     server: &ServerState,
     head: &RequestHead,
     live: LiveCall,
-    first: Answer,
+    first: Response,
     is_personal: bool,
 ) -> Outcome {
-    let mut once = from_answer(first.clone())?;
+    let mut once = from_call_response(first.clone())?;
     once.headers_mut().insert(LIVE, HeaderValue::from_static("true"));
     once.headers_mut().append(VARY, HeaderValue::from_static("Accept"));
     if !wants_stream(head) || !once.status().is_success() {
@@ -66,7 +66,7 @@ pub(crate) fn respond(
         server.admission.admit_bucket_watch(live.bucket, server.admission.admit_watch()?)?;
     let updates = match server.node.services().live.follow_live(live, &first, is_personal)? {
         Ok(updates) => updates,
-        Err(instead) => return Ok(from_answer(instead)?),
+        Err(instead) => return Ok(from_call_response(instead)?),
     };
     let mut response = match handshake(head) {
         Some(handshake) => socket::accept(handshake, frames(updates, permit, Encoding::Message))?,

@@ -54,17 +54,17 @@ impl Unsent {
         }
     }
 
-    fn piece(&self, bytes: Bytes) -> Bytes {
-        Bytes::from_owner(Piece { bytes, _round: self.round.lock().clone() })
+    fn chunk(&self, bytes: Bytes) -> Bytes {
+        Bytes::from_owner(Chunk { bytes, _round: self.round.lock().clone() })
     }
 }
 
-struct Piece {
+struct Chunk {
     bytes: Bytes,
     _round: Arc<()>,
 }
 
-impl AsRef<[u8]> for Piece {
+impl AsRef<[u8]> for Chunk {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
@@ -96,7 +96,7 @@ impl http_body::Body for WatchedBody {
         }
         let length = self.rest.len().min(PIECE_BYTES);
         let piece = self.rest.split_to(length);
-        Poll::Ready(Some(Ok(Frame::data(self.unsent.piece(piece)))))
+        Poll::Ready(Some(Ok(Frame::data(self.unsent.chunk(piece)))))
     }
 
     fn is_end_stream(&self) -> bool {

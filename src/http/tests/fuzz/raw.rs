@@ -2,12 +2,12 @@
 
 use std::net::SocketAddr;
 
-use kvdb_core::testing::{damage, damaged};
+use kvdb_core::testing::{corrupted, corruption};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 
-use super::ask::ask;
+use super::request::request;
 use super::*;
 
 /// Maximum wait for more of an answer, if the server does not end the connection.
@@ -48,8 +48,8 @@ fn any_bytes_are_answered_or_the_connection_ends() {
         }));
         (subject, address, stop)
     });
-    fuzz(60, (ask(), damage(3)), |(ask, damage)| {
-        let bytes = damaged(ask.bytes(&subject.names), &damage);
+    fuzz(60, (request(), corruption(3)), |(ask, corruption)| {
+        let bytes = corrupted(ask.bytes(&subject.names), &corruption);
         runtime.block_on(async {
             let answer = exchange(address, &bytes, ANSWER_WAIT);
             // A watch ends only once the node notices that the client is gone.

@@ -26,14 +26,14 @@ fn id(seq: u64) -> CommandId {
 /// Takes the next request and puts its command in flight.
 fn run(queue: &BucketQueue, seq: u64) {
     let Taken::Request(queued, overlay) = queue.take(TERM, |_| true) else { panic!("no request") };
-    queue.put_in_flight((queued, Ok(Answer::text(""))), overlay, id(seq), 1).unwrap();
+    queue.put_in_flight((queued, Ok(Response::text(""))), overlay, id(seq), 1).unwrap();
 }
 
 fn settle(queue: &BucketQueue, seq: u64, outcome: ProposalOutcome) -> NextStep {
     queue.settle(id(seq), outcome, |_| panic!("no queued only read"))
 }
 
-fn refused() -> ProposalOutcome {
+fn rejected() -> ProposalOutcome {
     ProposalOutcome::Refused(Error::NotLeader { leader: None })
 }
 
@@ -54,7 +54,7 @@ const NOTHING: NextStep = NextStep { schedule: false, pause: false, remove: fals
 #[test]
 fn a_refusal_during_the_turn_leads_to_a_pause() {
     let (queue, _answers) = in_flight(1);
-    assert_eq!(settle(&queue, 0, refused()), NOTHING);
+    assert_eq!(settle(&queue, 0, rejected()), NOTHING);
     assert_eq!(queue.end_turn(), AGAIN_LATER);
     run(&queue, 1);
     assert_eq!(queue.end_turn(), NOTHING, "the pause is over");
@@ -80,7 +80,7 @@ fn a_request_without_an_outcome_is_answered_after_some_time_and_does_not_run_lat
 fn a_refusal_leads_to_a_pause_whatever_the_other_outcomes_are() {
     let (queue, _answers) = in_flight(2);
     assert_eq!(queue.end_turn(), NOTHING);
-    assert_eq!(settle(&queue, 0, refused()), NOTHING);
+    assert_eq!(settle(&queue, 0, rejected()), NOTHING);
     assert_eq!(settle(&queue, 1, ProposalOutcome::Conflict), AGAIN_LATER);
 }
 
@@ -152,9 +152,9 @@ fn failed_requests_run_again_in_their_order() {
     queue.enqueue_many(&mut requests);
     (0..2).for_each(|seq| run(&queue, seq));
     let Taken::Request(last, overlay) = queue.take(TERM, |_| true) else { panic!("no request") };
-    settle(&queue, 0, refused());
-    assert_eq!(queue.put_in_flight((last, Ok(Answer::text(""))), overlay, id(2), 1), None);
-    settle(&queue, 1, refused());
+    settle(&queue, 0, rejected());
+    assert_eq!(queue.put_in_flight((last, Ok(Response::text(""))), overlay, id(2), 1), None);
+    settle(&queue, 1, rejected());
     queue.end_turn();
     for seed in 0..3 {
         assert!(

@@ -155,7 +155,7 @@ pub(in crate::executor) fn submit(
     let (bucket, fetches) = (queue.bucket, &executor.fetches);
     let places = match fetches.admit(bucket, &fetch, queued.has_fetched()) {
         Ok(places) => places,
-        Err(error) => return queued.answer(Err(error.into())),
+        Err(error) => return queued.respond(Err(error.into())),
     };
     let first = || {
         Some(Box::new(Fetching {
@@ -166,7 +166,7 @@ pub(in crate::executor) fn submit(
     };
     // During a handover, a call that has sent nothing yet is left to the next leader.
     let Some(mut fetching) = queued.fetching.take().or_else(first) else {
-        return queued.refuse_not_leader();
+        return queued.reject_not_leader();
     };
     let earlier = queued
         .request
@@ -179,7 +179,7 @@ pub(in crate::executor) fn submit(
     runtime.spawn(async move {
         let begun = Instant::now();
         match pending.send(&executor.fetches.fetcher, bucket, &mut queued).await {
-            Err(error) => return queued.answer(Err(error.into())),
+            Err(error) => return queued.respond(Err(error.into())),
             Ok(Some(response)) => queued.request.add_response(pending.fetch, response),
             Ok(None) => {}
         }

@@ -3,4 +3,4 @@
 pub(super) mod fetches;
 pub(super) mod open_sends;
 pub(super) mod passwords;
-pub(super) mod rehearsals;
+pub(super) mod prefetch;

@@ -91,7 +91,7 @@ impl Passwords {
             || (!is_resumed && (own >= BUCKET_REQUESTS_MAX * self.threads || all >= all_max))
         {
             drop(inner);
-            return queued.answer(Err(overloaded().into()));
+            return queued.respond(Err(overloaded().into()));
         }
         if all == 0 {
             self.first_queued.notify_one();
@@ -117,7 +117,7 @@ impl Passwords {
             .queues
             .into_iter()
             .flat_map(|(_, queue)| queue)
-            .for_each(|waiting| waiting.queued.refuse_not_leader());
+            .for_each(|waiting| waiting.queued.reject_not_leader());
     }
 
     fn has_waiting(&self, bucket: BucketId) -> bool {
@@ -176,7 +176,7 @@ fn work(executor: &Executor, next: fn(&Passwords) -> Option<(BucketId, Waiting)>
         } {
             // A bucket's queue has room for every resumed request.
             Ok(()) => drop(executor.enqueue(bucket, queued)),
-            Err(error) => queued.answer(Err(error.into())),
+            Err(error) => queued.respond(Err(error.into())),
         }
     }
 }

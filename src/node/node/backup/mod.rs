@@ -18,7 +18,7 @@ use tokio::sync::Mutex;
 
 use super::Node;
 use super::backup_record::BackupRecord;
-use super::members::Answer;
+use super::members::LastResponse;
 use crate::config::{Config, Task};
 use crate::group::{Leader, Next, RunOn};
 
@@ -103,7 +103,7 @@ impl Backup {
     fn is_responsible(&self) -> bool {
         let node = &self.node;
         let has_option = |id| {
-            let answer = node.answer_of(id).filter(Answer::is_recent)?;
+            let answer = node.last_response_of(id).filter(LastResponse::is_recent)?;
             Some(answer.about.backup.is_some_and(|record| record.place == self.place))
         };
         match node.group().leader() {
@@ -145,7 +145,7 @@ impl Backup {
             self.note_verified(&["the earlier backup is gone from the store, and a new one was started: check the mount".to_owned()]);
         }
         if let Some(base) = &added.base {
-            if matches!(base.origin, Some(Origin::Gap | Origin::Damage)) {
+            if matches!(base.origin, Some(Origin::Gap | Origin::Corruption)) {
                 self.note_verified(&added.warnings);
             }
             tracing::info!(

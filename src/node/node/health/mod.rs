@@ -16,7 +16,7 @@ pub use verdict::KINDS as HEALTH_KINDS;
 use verdict::{Facts, Member};
 
 use super::Node;
-use super::members::{SILENCE_MAX, ask_all};
+use super::members::{SILENCE_MAX, poll_all};
 use super::peer_messages::{Condition, millis};
 
 impl Node {
@@ -34,7 +34,7 @@ impl Node {
             Error::Unknown(why) => rejected(why),
             error => error,
         })?;
-        ask_all(self).await;
+        poll_all(self).await;
         let mut facts = self.facts();
         facts
             .members
@@ -65,7 +65,7 @@ impl Node {
             clock_is_off: self.clock_skew().is_skewed,
             unreachable: others.filter(|id| self.silence_at_least(*id) > SILENCE_MAX).collect(),
             warnings,
-            renewal_failure: self.renewal_failure(),
+            renewal_failure: self.resync_failure(),
             lags: group.leads().then(|| lags.map(|(id, follower)| (id, follower.lag)).collect()),
             lost_entries: self.reverted_members(),
         }

@@ -11,10 +11,10 @@ use futures::future::{BoxFuture, join_all};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::jobs::{self, Change, Due, Endpoint, Job, Scheduler, Work, is_script_lane};
+use kvdb_core::kv::jobs::{self, Due, Endpoint, Job, Scheduler, Work, is_script_lane};
 use kvdb_core::kv::limits::BUCKET_SENDS_MAX;
 use kvdb_core::kv::{BucketId, SharedView, Transaction};
-use kvdb_engine::eval::{Action, BatchTime, BucketRequest, NextDue, StepResult};
+use kvdb_engine::eval::{Action, BatchTime, NextDue, StepResult};
 use kvdb_replica::metrics;
 use tokio::time::Instant;
 

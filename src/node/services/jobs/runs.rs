@@ -1,7 +1,7 @@
 //! Records the attempts of jobs for `kvdb job runs`. An attempt is recorded once its outcome is committed.
 
 use kvdb_core::kv::jobs::{self, Job, JobId, Work};
-use kvdb_core::kv::{BucketId, Cause};
+use kvdb_core::kv::{BucketId, TraceContext};
 use kvdb_engine::eval::{LogKind, Logged};
 
 use super::Jobs;
@@ -11,7 +11,7 @@ pub(super) struct Run {
     /// Empty for a send.
     script: String,
     attempt: u32,
-    cause: Option<Cause>,
+    cause: Option<TraceContext>,
 }
 
 impl Run {

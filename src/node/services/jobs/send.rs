@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 
 use super::Jobs;
 use super::runs::Run;
-use super::shared::SendPlace;
+use super::shared::SendPermit;
 use crate::group::describe_response;
 use crate::outbound::Attempt;
 
@@ -38,7 +38,7 @@ pub(super) fn start(
     bucket: BucketId,
     id: JobId,
     job: Job,
-    place: SendPlace,
+    place: SendPermit,
 ) -> JoinHandle<Sent> {
     let mut ready_term = service.group.ready_term();
     let term = *ready_term.borrow();

@@ -20,7 +20,7 @@ const SLOW_MAX: usize = 2;
 const SENDS_MAX: usize = 256;
 
 /// Held from before the claim of a send until it is settled.
-pub(super) type SendPlace = (OwnedSemaphorePermit, Counted);
+pub(super) type SendPermit = (OwnedSemaphorePermit, Counted);
 
 /// The limits that all buckets share.
 pub(super) struct Shared {
@@ -53,7 +53,7 @@ impl Shared {
         bucket: BucketId,
         is_first_of_lane: bool,
         is_first_of_bucket: bool,
-    ) -> Option<SendPlace> {
+    ) -> Option<SendPermit> {
         let mut pools = self.sends.iter().zip([true, is_first_of_lane, is_first_of_bucket]);
         let permit =
             pools.find_map(|(pool, may)| may.then(|| Arc::clone(pool).try_acquire_owned().ok())?);

@@ -155,13 +155,13 @@ impl Audience {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
-    use kvdb_core::kv::{Answer, BucketId};
+    use kvdb_core::kv::{BucketId, Response};
     use kvdb_replica::raft::Feed;
 
     use super::*;
 
     fn update(body: &'static str) -> Arc<Update> {
-        Update::new(&Answer::text(body), BucketId(1), &Default::default()).unwrap().unwrap()
+        Update::new(&Response::text(body), BucketId(1), &Default::default()).unwrap().unwrap()
     }
 
     fn taken(mailbox: &Mailbox) -> Option<String> {

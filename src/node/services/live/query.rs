@@ -216,7 +216,7 @@ impl Follower {
     }
 
     fn close_by(&self, failure: Failure) -> Close {
-        self.queries.group.host().stop_if_damaged(&failure.error);
+        self.queries.group.host().stop_if_corrupt(&failure.error);
         Close::End(match &failure.error {
             // A host does not reveal its bucket's name, which this error has.
             Error::NotFound { what: Missing::Bucket, .. } if self.live.route_check.is_some() => {

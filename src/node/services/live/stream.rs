@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 
 use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::Answer;
+use kvdb_core::kv::Response;
 use kvdb_replica::metrics;
 
 use super::audience::{Close, Ending, Mailbox};
@@ -48,9 +48,9 @@ impl LiveQueries {
     pub fn follow_live(
         self: &Arc<Self>,
         live: LiveCall,
-        first: &Answer,
+        first: &Response,
         is_personal: bool,
-    ) -> Result<std::result::Result<LiveStream, Answer>> {
+    ) -> Result<std::result::Result<LiveStream, Response>> {
         let first = match Update::new(first, live.bucket, &self.unsent)? {
             Ok(first) => first,
             Err(instead) => return Ok(Err(instead)),

@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::{Answer, BucketId};
+use kvdb_core::kv::{BucketId, Response};
 use sha2::{Digest, Sha256};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -84,17 +84,17 @@ impl AsRef<[u8]> for Counted {
 impl Update {
     /// Returns the response that replaces one whose body cannot be sent as text.
     pub(super) fn new(
-        answer: &Answer,
+        answer: &Response,
         bucket: BucketId,
         unsent: &Unsent,
-    ) -> Result<std::result::Result<Arc<Self>, Answer>> {
+    ) -> Result<std::result::Result<Arc<Self>, Response>> {
         let body = if matches!(answer.status, 204 | 205) { &[][..] } else { &answer.body };
         let Ok(body) = std::str::from_utf8(body) else {
             let text = "the response of a live query must be UTF-8 text\n";
-            return Ok(Err(Answer {
+            return Ok(Err(Response {
                 status: 406,
                 revision: answer.revision,
-                ..Answer::text(text)
+                ..Response::text(text)
             }));
         };
         let count = || unsent.count(bucket, body.len());
@@ -128,7 +128,7 @@ mod tests {
         let unsent =
             Unsent { buckets: BucketShares::new(3 * SMALL_BYTES_MAX), ..Unsent::default() };
         let update = |bucket, bytes| {
-            Update::new(&Answer::text("x".repeat(bytes)), BucketId(bucket), &unsent)
+            Update::new(&Response::text("x".repeat(bytes)), BucketId(bucket), &unsent)
         };
         let first = update(1, 2 * SMALL_BYTES_MAX).unwrap().unwrap();
         let rest = first.encoded(Encoding::Event, |_| vec![1, 2]).slice(1..);

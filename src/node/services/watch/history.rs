@@ -30,7 +30,7 @@ impl Log for LogStore {
 
 /// A place in a bucket's history, between two commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct Position {
     pub(super) bucket: BucketId,
     /// The command applied last before it.
     pub(super) head: CommandId,
@@ -40,7 +40,7 @@ pub(super) struct Place {
     pub(super) next: u64,
 }
 
-impl Place {
+impl Position {
     /// Moves behind an entry. Returns true if that is the bucket's next command, and not a conflict.
     pub(super) fn pass(&mut self, logged: &LoggedCommand) -> bool {
         self.next = logged.index.saturating_add(1);
@@ -57,7 +57,7 @@ impl Place {
 
     /// Finds the place with an earlier revision; `None` if the log does not reach back to it. Revision 0 stands for the
     /// bucket's beginning. Any other revision from before that belongs to an earlier bucket of the same name.
-    pub(super) fn rewind(mut self, log: &impl Log, since: u64) -> Result<Option<Place>> {
+    pub(super) fn rewind(mut self, log: &impl Log, since: u64) -> Result<Option<Position>> {
         // A bucket's number is the index of the entry that created it, and its revisions begin there.
         let beginning = self.bucket.0;
         let since = if since == 0 { beginning } else { since };
@@ -74,7 +74,7 @@ impl Place {
             for link in links.into_iter().rev() {
                 if since < self.revision && link.id == self.head {
                     let (head, revision) = (link.prev, self.revision - 1);
-                    self = Place { head, revision, next: link.index, ..self };
+                    self = Position { head, revision, next: link.index, ..self };
                 }
             }
             if since < self.revision && (!whole || from == beginning + 1) {
@@ -168,9 +168,9 @@ mod tests {
 
     /// Bucket 5, made by entry 5, among other buckets, blanks and conflicts. Its place after all, and the
     /// indexes of its applied commands.
-    fn history(len: u64) -> (Entries, Place, Vec<u64>) {
+    fn history(len: u64) -> (Entries, Position, Vec<u64>) {
         let bucket = BucketId(5);
-        let mut place = Place { bucket, head: id(1_000_005), revision: 5, next: 6 };
+        let mut place = Position { bucket, head: id(1_000_005), revision: 5, next: 6 };
         let (mut entries, mut applied) = (Vec::new(), Vec::new());
         for index in 0..len {
             let own = id(1_000_000 + index);
@@ -195,7 +195,7 @@ mod tests {
     }
 
     /// Goes forwards from a place to the log's end, and returns the revisions and indexes of the applied commands.
-    fn forward(log: &Entries, mut place: Place) -> Vec<(u64, u64)> {
+    fn forward(log: &Entries, mut place: Position) -> Vec<(u64, u64)> {
         let mut passed = Vec::new();
         for logged in log.entries.iter().skip(place.next as usize).flatten() {
             if place.pass(logged) {
@@ -249,9 +249,10 @@ mod tests {
     #[test]
     fn a_log_that_ends_too_early_is_no_history() {
         let (log, end, _) = history(1_000);
-        let ahead = Place { head: id(5_000_000), revision: end.revision + 9, next: 1_500, ..end };
+        let ahead =
+            Position { head: id(5_000_000), revision: end.revision + 9, next: 1_500, ..end };
         assert_eq!(ahead.rewind(&log, end.revision).unwrap(), None);
-        let unknown = Place { head: id(5_000_000), ..end };
+        let unknown = Position { head: id(5_000_000), ..end };
         assert_eq!(unknown.rewind(&log, end.revision - 1).unwrap(), None);
     }
 }

@@ -36,7 +36,7 @@ use kvdb_replica::raft::{
 use tokio::sync::Semaphore;
 use tokio::time::Sleep;
 
-use self::history::{Place, STEP, reads_at};
+use self::history::{Position, STEP, reads_at};
 use self::history_batches::BatchPermit;
 use self::history_batches::HistoryBatches;
 use crate::group::Group;
@@ -140,7 +140,7 @@ pub struct Watch {
     follower: Follower,
     started: Instant,
     /// The place behind the last command that was looked at.
-    place: Place,
+    place: Position,
     /// The index up to which the log must be read; later commands come from the feed.
     until: u64,
     /// The revision at the start, until the watch has reported it. That tells the client that it has caught up.
@@ -277,17 +277,17 @@ impl Watches {
     /// Wakes all watches when this node stops or its data is damaged, so that they end.
     pub(super) fn end_watches(&self) -> impl Future<Output = ()> + use<> {
         let (mut stopping, mut damage) =
-            (self.group.host().shutting_down.subscribe(), self.group.follow_damage());
+            (self.group.host().shutting_down.subscribe(), self.group.follow_corruption());
         let (feed, batches) = (self.group.raft().feed().clone(), Arc::clone(&self.history_batches));
         async move {
-            let follow_damage = async {
+            let follow_corruption = async {
                 while damage.changed().await.is_ok() {
                     feed.interrupt();
                 }
             };
             tokio::select! {
                 _ = stopping.wait_for(|stopping| *stopping) => {}
-                () = follow_damage => {}
+                () = follow_corruption => {}
             }
             batches.close();
             feed.interrupt();
@@ -297,10 +297,10 @@ impl Watches {
     /// Finds the place with an earlier revision, if the history reaches back to it.
     async fn rewind(
         &self,
-        end: Place,
+        end: Position,
         applied: Option<LogId>,
         since: u64,
-    ) -> Result<Option<Place>> {
+    ) -> Result<Option<Position>> {
         let log = self.group.log().clone();
         let rewind = move || match applied {
             Some(entry) if log.holds(entry)? => end.rewind(&log, since),
@@ -328,10 +328,10 @@ impl Watches {
 }
 
 /// The end of a bucket's history, as a view has it.
-fn place(view: &(dyn View + Send + Sync), bucket: BucketId) -> Result<Option<Place>> {
+fn place(view: &(dyn View + Send + Sync), bucket: BucketId) -> Result<Option<Position>> {
     let next = next_entry(applied_entry(view)?);
     let meta = store::meta(view, bucket)?;
-    Ok(meta.map(|meta| Place { bucket, head: meta.head, revision: meta.revision, next }))
+    Ok(meta.map(|meta| Position { bucket, head: meta.head, revision: meta.revision, next }))
 }
 
 /// The log does not describe the changes by which a move or a restore has filled a bucket.
@@ -456,7 +456,7 @@ impl Watch {
         if let Some(Progress { head, revision, next }) = progress
             && next > self.place.next
         {
-            self.place = Place { head, revision, next, ..self.place };
+            self.place = Position { head, revision, next, ..self.place };
         }
     }
 

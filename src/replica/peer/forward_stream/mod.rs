@@ -14,5 +14,5 @@ mod sender;
 mod tests;
 
 pub use message::FORWARD_STREAM;
-pub use receiver::answer_stream;
+pub use receiver::serve_stream;
 pub(super) use sender::ForwardStreams;

@@ -20,7 +20,7 @@ use crate::peer::frame::Frames;
 const BATCH_BYTES: usize = 256 << 10;
 
 /// Runs the requests of a stream on the clients' runtime, and returns the stream of their responses.
-pub fn answer_stream(target: ForwardTarget, clients: &Handle, requests: Body) -> Body {
+pub fn serve_stream(target: ForwardTarget, clients: &Handle, requests: Body) -> Body {
     let (batches, taken) = mpsc::channel(1);
     let requests = Frames::new("forwarded request", requests.into_data_stream());
     clients.spawn(serve(target, requests, batches));

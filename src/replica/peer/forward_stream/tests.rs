@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 use super::*;
 use crate::peer::{
     Connector, ForwardTarget, Forwarded, MemberInfo, Peer, PeerClient, PeerIdentity,
-    answer_forwarded,
+    serve_forwarded,
 };
 
 /// The requests that the leader has seen, and the way of each.
@@ -69,14 +69,13 @@ impl Pair {
         let (seen, cut) = (Seen::default(), Arc::new(Notify::new()));
         let (singly, streamed) = (target("singly", seen.clone()), target("streamed", seen.clone()));
         let single = async move |headers: HeaderMap, body: Bytes| {
-            answer_forwarded(singly, &Handle::current(), &headers, body).await
+            serve_forwarded(singly, &Handle::current(), &headers, body).await
         };
         let mut routes = Router::new().route("/peer/http", post(single));
         if has_streams {
             let cut = Arc::clone(&cut);
             let stream = async move |body: Body| {
-                let responses =
-                    answer_stream(streamed, &Handle::current(), body).into_data_stream();
+                let responses = serve_stream(streamed, &Handle::current(), body).into_data_stream();
                 Body::from_stream(futures::StreamExt::take_until(responses, cut.notified_owned()))
             };
             routes = routes.route(FORWARD_STREAM, post(stream));

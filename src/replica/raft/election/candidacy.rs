@@ -41,7 +41,7 @@ impl Candidacy {
     }
 
     /// Records a request for a vote, until the result is dropped.
-    pub(in crate::raft) fn ask(&self, voter: NodeId) -> Arc<()> {
+    pub(in crate::raft) fn request(&self, voter: NodeId) -> Arc<()> {
         Arc::clone(self.asked.lock().entry(voter).or_default())
     }
 

@@ -93,7 +93,7 @@ impl EarlyElection {
             {
                 forget_lease(&raft, &silence, vote).await;
             }
-            ask_for_votes(&raft, silence, current_vote(&raft), None).await;
+            request_votes(&raft, silence, current_vote(&raft), None).await;
             let mut suspicions = Suspicions { ends, heartbeat_timeout, confirmed: None };
             while let Some((leader, count)) = suspicions.next(&raft, &contact).await {
                 let (silence, vote) = (Silence::since(&contact, count), current_vote(&raft));
@@ -105,7 +105,7 @@ impl EarlyElection {
                     .await
                 {
                     suspicions.confirmed = Some(count);
-                    ask_for_votes(&raft, silence, vote, Some(leader)).await;
+                    request_votes(&raft, silence, vote, Some(leader)).await;
                 }
             }
         });
@@ -230,7 +230,7 @@ async fn forget_lease(raft: &Raft<StateMachine>, silence: &Silence<'_>, vote: Vo
 /// Asks for votes in this node's turn, for some rounds, while no leader sends a message. If the vote has
 /// changed since the last round, an election is under way, and this node lets it have the round. An ended
 /// leader has no turn.
-async fn ask_for_votes(
+async fn request_votes(
     raft: &Raft<StateMachine>,
     silence: Silence<'_>,
     mut last_vote: Vote,

@@ -225,7 +225,7 @@ mod tests {
 
     fn write(feed: &Feed, bucket: BucketId, key: &str) {
         let effect = Effect::Write(vec![Write { row: Row::named(Table::Key, key), value: None }]);
-        feed.0.dependents.lock().publish(&Command { bucket, effect, ..Command::mark() });
+        feed.0.dependents.lock().publish(&Command { bucket, effect, ..Command::scrub_marker() });
     }
 
     #[test]

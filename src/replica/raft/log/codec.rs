@@ -212,7 +212,7 @@ fn too_short() -> Error {
 
 #[cfg(test)]
 mod tests {
-    use kvdb_core::testing::{damage, damaged, fuzz};
+    use kvdb_core::testing::{corrupted, corruption, fuzz};
     use proptest::collection::vec;
     use proptest::prelude::*;
 
@@ -280,14 +280,14 @@ mod tests {
 
     #[test]
     fn fuzz_damaged_records_never_panic() {
-        let values = (vec(any::<u8>(), 0..60), any::<bool>(), damage(4));
-        fuzz(300, values, |(payload, is_valid, damage)| {
+        let values = (vec(any::<u8>(), 0..60), any::<bool>(), corruption(4));
+        fuzz(300, values, |(payload, is_valid, corruption)| {
             let record = if is_valid {
                 bytes(&entry(Body::Command(payload.clone().into())))
             } else {
                 payload
             };
-            let damaged_bytes = damaged(record, &damage);
+            let damaged_bytes = corrupted(record, &corruption);
             let mut rest = damaged_bytes.as_slice();
             if let Ok(record) = decode(&mut rest)
                 && !matches!(&record, Record::Entry(Entry { body: Body::Membership(_), .. }))

@@ -1,6 +1,6 @@
 //! openraft's suite for logs, crashes, and the number of syncs of a batch.
 
-mod damage;
+mod corruption;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

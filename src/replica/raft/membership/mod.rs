@@ -138,7 +138,7 @@ impl RaftGroup {
         let caught_up = self.raft.add_learner(id, self.member(id)?.peer.into(), true);
         let rest = wait.saturating_sub(begin.elapsed()).max(self.with_distance(PATIENCE));
         match tokio::time::timeout(rest, caught_up).await {
-            Ok(caught_up) => caught_up.map(|_| ()).map_err(|error| refused(error, false))?,
+            Ok(caught_up) => caught_up.map(|_| ()).map_err(|error| rejected(error, false))?,
             Err(_) => {
                 return Err(Error::Conflict(format!(
                     "node {id} has not caught up yet: nothing was changed; retry"
@@ -248,7 +248,7 @@ impl RaftGroup {
         });
         match tokio::time::timeout(CHANGE_TIMEOUT, task).await {
             Ok(Ok(Ok(()))) => Ok(()),
-            Ok(Ok(Err(error))) => Err(refused(error, true)),
+            Ok(Ok(Err(error))) => Err(rejected(error, true)),
             Ok(Err(error)) => Err(Error::Unknown(error.to_string())),
             Err(_) => {
                 Err(Error::Unknown("the change of membership is not committed yet".to_owned()))
@@ -332,7 +332,7 @@ type Changed = ClientWriteResponse<TypeConfig>;
 type ChangeError = RaftError<TypeConfig, ClientWriteError<TypeConfig>>;
 
 /// Converts the error of a change. If a part of the change may already be proposed, its outcome is unknown.
-fn refused(error: ChangeError, may_be_proposed: bool) -> Error {
+fn rejected(error: ChangeError, may_be_proposed: bool) -> Error {
     use openraft::errors::ChangeMembershipError::{InProgress, UncommittedLeaderLog};
     match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(to)) if may_be_proposed => {

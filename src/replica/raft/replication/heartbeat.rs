@@ -18,12 +18,12 @@ use tokio_stream::wrappers::ReceiverStream;
 use crate::raft::types::TypeConfig;
 
 type Request = AppendEntriesRequest<TypeConfig>;
-type Answer = AppendResult<TypeConfig>;
+type HeartbeatResponse = AppendResult<TypeConfig>;
 
 /// An open stream of heartbeats.
 pub(super) struct Heartbeats<E> {
     requests: mpsc::Sender<Request>,
-    answers: Pin<Box<dyn Stream<Item = Result<Answer, E>> + Send + Sync>>,
+    answers: Pin<Box<dyn Stream<Item = Result<HeartbeatResponse, E>> + Send + Sync>>,
 }
 
 /// Creates the requests of a stream, with the first heartbeat in it, and the sender for the next ones. To
@@ -38,19 +38,22 @@ pub(super) fn heartbeats(first: Request) -> (ReceiverStream<Request>, mpsc::Send
 impl<E> Heartbeats<E> {
     pub(super) fn new(
         requests: mpsc::Sender<Request>,
-        answers: impl Stream<Item = Result<Answer, E>> + Send + Sync + 'static,
+        answers: impl Stream<Item = Result<HeartbeatResponse, E>> + Send + Sync + 'static,
     ) -> Self {
         Heartbeats { requests, answers: Box::pin(answers) }
     }
 
     /// Sends a heartbeat and waits for its answer. Returns `None` if the stream has ended.
-    pub(super) async fn send(&mut self, heartbeat: Request) -> Option<Result<Answer, E>> {
+    pub(super) async fn send(
+        &mut self,
+        heartbeat: Request,
+    ) -> Option<Result<HeartbeatResponse, E>> {
         self.requests.send(heartbeat).await.ok()?;
-        self.answer().await
+        self.response().await
     }
 
     /// Waits for the answer to the last heartbeat. Returns `None` if the stream has ended.
-    pub(super) async fn answer(&mut self) -> Option<Result<Answer, E>> {
+    pub(super) async fn response(&mut self) -> Option<Result<HeartbeatResponse, E>> {
         self.answers.next().await
     }
 }
@@ -68,7 +71,7 @@ mod tests {
     /// A follower that answers each heartbeat with the index that it names.
     fn follower(
         requests: ReceiverStream<Request>,
-    ) -> impl Stream<Item = Result<Answer, Infallible>> {
+    ) -> impl Stream<Item = Result<HeartbeatResponse, Infallible>> {
         requests.map(|heartbeat| Ok(Ok(heartbeat.prev_log_id)))
     }
 
@@ -76,7 +79,7 @@ mod tests {
     async fn one_stream_serves_many_heartbeats() {
         let (requests, sender) = heartbeats(append(1, 1));
         let mut stream = Heartbeats::new(sender, follower(requests));
-        assert_eq!(stream.answer().await, Some(Ok(Ok(Some(log_id(1, 1))))));
+        assert_eq!(stream.response().await, Some(Ok(Ok(Some(log_id(1, 1))))));
         for index in 2..100 {
             let answer = stream.send(append(index, index)).await;
             assert_eq!(answer, Some(Ok(Ok(Some(log_id(1, index))))));
@@ -87,7 +90,7 @@ mod tests {
     fn ended_stream_returns_none() {
         let (requests, sender) = heartbeats(append(1, 1));
         let mut stream = Heartbeats::new(sender, follower(requests).take(1));
-        assert!(stream.answer().now_or_never().unwrap().is_some());
+        assert!(stream.response().now_or_never().unwrap().is_some());
         assert_eq!(stream.send(append(2, 2)).now_or_never(), Some(None));
     }
 }

@@ -37,7 +37,7 @@ use super::rpc_error::{RpcError, check_accepted, interrupted, unreachable};
 use super::server::{INVENTORY, TERM};
 use super::snapshot;
 use super::traffic::Traffic;
-use crate::peer::{Connector, Frames, HELLO, ask_version, check_recent, frame};
+use crate::peer::{Connector, Frames, HELLO, check_recent, frame, request_version};
 use crate::raft::compaction::{Compaction, Transfer};
 use crate::raft::election::{Candidacy, Quiet};
 use crate::raft::types::{NodeId, Snapshot, TypeConfig, Vote};
@@ -53,7 +53,7 @@ const COMMIT_DELAY_MAX: Duration = Duration::from_millis(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// The body of the answers to a stream.
-type AnswerBody = Pin<Box<dyn Stream<Item = reqwest::Result<Bytes>> + Send + Sync>>;
+type ResponseBody = Pin<Box<dyn Stream<Item = reqwest::Result<Bytes>> + Send + Sync>>;
 
 /// Shared by all clients of this node.
 #[derive(Clone)]
@@ -97,7 +97,7 @@ impl Context {
         instance: &str,
     ) -> kvdb_core::error::Result<u32> {
         let request = self.connector.post(&self.control, id, instance, HELLO).await?;
-        ask_version(request, &format!("node {id}")).await
+        request_version(request, &format!("node {id}")).await
     }
 }
 
@@ -189,7 +189,7 @@ impl PeerClient {
 
     /// Opens a stream, and returns the body of its answers. When a CA is taken away, it takes no more requests, and the next
     /// one has another connection.
-    async fn open_stream<S>(&mut self, requests: S) -> std::result::Result<AnswerBody, RpcError>
+    async fn open_stream<S>(&mut self, requests: S) -> std::result::Result<ResponseBody, RpcError>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
@@ -237,7 +237,7 @@ impl PeerClient {
         let answers = Frames::<_, wire::StreamAppendResult>::new("heartbeat answer", body);
         let answers = answers.map(|answer| answer.map(Into::into).map_err(interrupted));
         let mut stream = Heartbeats::new(sender, answers);
-        let answer = stream.answer().await;
+        let answer = stream.response().await;
         let answer = answer.unwrap_or_else(|| Err(interrupted("a stream of heartbeats ended")))?;
         self.heartbeats = Some(stream);
         Ok(answer)
@@ -245,7 +245,7 @@ impl PeerClient {
 
     /// Waits after a refused stream before the next attempt. openraft's own pause works only within an open
     /// stream.
-    async fn pause_after_refusal(&mut self) {
+    async fn pause_after_rejection(&mut self) {
         if let Some(refused_at) = self.refused_at.take() {
             tokio::time::sleep(RETRY_PAUSE.saturating_sub(refused_at.elapsed())).await;
         }
@@ -291,7 +291,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
                 });
                 return Ok(answers.boxed());
             }
-            self.pause_after_refusal().await;
+            self.pause_after_rejection().await;
             let appended = self.context.appended.clone();
             let (requests, in_flight) =
                 pipeline(CommitDelay::new(input, appended, COMMIT_DELAY_MAX));
@@ -321,7 +321,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         _: RPCOption,
     ) -> std::result::Result<VoteResponse<TypeConfig>, RpcError> {
         let request = wire::VoteRequest::from(request);
-        let _asked = self.context.candidacy.ask(self.target);
+        let _asked = self.context.candidacy.request(self.target);
         let answer: wire::VoteResponse = self.call("/raft/vote", &request).await?;
         Ok(answer.into())
     }

@@ -28,7 +28,7 @@ use super::apply_delay::{ApplyDelay, ReadFlag};
 use super::backlog::limit_backlog;
 use super::snapshot::{Receiver, parts, size_header};
 use super::traffic::Traffic;
-use crate::peer::{Frames, PeerIdentity, PeerResponse, Refusal, authenticate, frame};
+use crate::peer::{Frames, PeerIdentity, PeerResponse, Rejection, authenticate, frame};
 use crate::raft::compaction::{Compaction, Transfer};
 use crate::raft::election::{Candidacy, EarlyElection, HANDOVER_TIME};
 use crate::raft::feed::Feed;
@@ -112,7 +112,7 @@ impl Server {
     }
 }
 
-fn stopped(error: impl std::fmt::Display) -> Refusal {
+fn stopped(error: impl std::fmt::Display) -> Rejection {
     Error::Unknown(error.to_string()).into()
 }
 

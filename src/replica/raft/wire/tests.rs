@@ -4,7 +4,7 @@ use std::fmt::Debug;
 
 use kvdb_core::encoding::{decode, encode};
 use kvdb_core::error::Error;
-use kvdb_core::testing::{damage, decode_or_refuse, encode_damaged, fuzz, with_checksum};
+use kvdb_core::testing::{corruption, decode_or_reject, encode_corrupted, fuzz, with_checksum};
 use openraft::raft;
 use proptest::collection::{btree_map, btree_set, vec};
 use proptest::option;
@@ -218,18 +218,18 @@ fn bytes_of_messages_do_not_change() {
 
 /// Decodes bytes as each message, and converts the result into openraft's type.
 fn read(bytes: &[u8]) -> TestCaseResult {
-    if let Some(request) = decode_or_refuse::<AppendEntriesRequest>(bytes)? {
+    if let Some(request) = decode_or_reject::<AppendEntriesRequest>(bytes)? {
         let _ = raft::AppendEntriesRequest::<TypeConfig>::try_from(request);
     }
-    if let Some(meta) = decode_or_refuse::<SnapshotMeta>(bytes)? {
+    if let Some(meta) = decode_or_reject::<SnapshotMeta>(bytes)? {
         let _ = types::SnapshotMeta::try_from(meta);
     }
-    decode_or_refuse::<AppendEntriesResponse>(bytes)?;
-    decode_or_refuse::<StreamAppendResult>(bytes)?;
-    decode_or_refuse::<VoteRequest>(bytes)?;
-    decode_or_refuse::<VoteResponse>(bytes)?;
-    decode_or_refuse::<TransferLeaderRequest>(bytes)?;
-    decode_or_refuse::<TransferLeaderResponse>(bytes)?;
+    decode_or_reject::<AppendEntriesResponse>(bytes)?;
+    decode_or_reject::<StreamAppendResult>(bytes)?;
+    decode_or_reject::<VoteRequest>(bytes)?;
+    decode_or_reject::<VoteResponse>(bytes)?;
+    decode_or_reject::<TransferLeaderRequest>(bytes)?;
+    decode_or_reject::<TransferLeaderResponse>(bytes)?;
     Ok(())
 }
 
@@ -244,9 +244,9 @@ fn fuzz_random_messages_never_panic() {
 #[test]
 fn fuzz_damaged_messages_never_panic() {
     let request = (vote(), option::of(log_id()), vec(entry(), 0..3), stored_membership());
-    fuzz(100, (request, damage(4)), |((vote, id, entries, last_membership), damage)| {
+    fuzz(100, (request, corruption(4)), |((vote, id, entries, last_membership), corruption)| {
         let request = AppendEntriesRequest { vote, prev_log_id: id, entries, leader_commit: id };
-        read(&encode_damaged(&request, &damage))?;
-        read(&encode_damaged(&SnapshotMeta { last_log_id: id, last_membership }, &damage))
+        read(&encode_corrupted(&request, &corruption))?;
+        read(&encode_corrupted(&SnapshotMeta { last_log_id: id, last_membership }, &corruption))
     });
 }

@@ -305,8 +305,8 @@ fn only_index(txn: &mut Transaction) -> Index {
 
 #[test]
 fn verify_finds_each_kind_of_damage() {
-    type Damage = fn(&mut Transaction) -> Result<()>;
-    let damages: [(Damage, &str); 3] = [
+    type Corruption = fn(&mut Transaction) -> Result<()>;
+    let damages: [(Corruption, &str); 3] = [
         (|txn| hide(txn, "r15"), "does not match its value"),
         (
             |txn| {

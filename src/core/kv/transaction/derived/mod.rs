@@ -4,5 +4,5 @@
 
 pub mod coordinated;
 mod entries;
-pub mod leaves;
 pub mod queue_counts;
+pub mod rank_cache;

@@ -11,8 +11,8 @@ use mlua::{Function, Lua, LuaString, Table, Value};
 
 use crate::script::arguments::{self, string_or_none, wrong_type};
 use crate::script::call::{Handoff, HttpRequest};
-use crate::script::functions::answer::{output_error, status};
 use crate::script::functions::json;
+use crate::script::functions::response::{output_error, status};
 use crate::script::host::Host;
 use crate::script::luau::binding::function;
 use crate::script::luau::fallible::without_memory_limit;

@@ -135,7 +135,7 @@ impl Call<'_> {
                 Ok(())
             },
         )?;
-        note_cause(&mut spec, &*self.host.session()?);
+        note_trace_context(&mut spec, &*self.host.session()?);
         spec.args = spec.args.or(self.json("`args`", &args)?);
         if id.is_none() && (spec.every.is_some() || spec.cron.is_some()) {
             return Err(raise(
@@ -145,7 +145,7 @@ impl Call<'_> {
         }
         self.host.budget.charge(if spec.cron.is_some() { CRON_STEPS } else { 0 })?;
         if let Some(Err(doubt)) = spec.cron.as_deref().map(jobs::check_steps) {
-            self.host.doubt(self.lua, &doubt.to_string())?;
+            self.host.warn_or_fail(self.lua, &doubt.to_string())?;
         }
         // The ID and the idempotency key have a sequence each, so that withdrawing an ID makes no key the next one.
         let uuid = |variant| self.host.random.draw(self.lua, Purpose::Job, variant, random::uuid);
@@ -177,7 +177,7 @@ impl Call<'_> {
 }
 
 /// Records the request that creates a job. An app's path may contain secrets, so only its route's pattern is kept.
-fn note_cause(spec: &mut JobSpec, Session { request, kind, .. }: &Session) {
+fn note_trace_context(spec: &mut JobSpec, Session { request, kind, .. }: &Session) {
     let job = kind.job();
     spec.cause = request.cause;
     spec.route = match (job, &request.app) {

@@ -17,7 +17,7 @@ use crate::config::Intervals;
 use crate::executor::Fetcher;
 
 /// The parts of a node that its group needs: identity, clock, connections, and its end.
-pub struct Host {
+pub struct NodeContext {
     /// The node's number, cluster and data directory.
     pub identity: Arc<PeerIdentity>,
     /// Calls to other nodes.
@@ -46,7 +46,7 @@ pub struct Host {
     pub failure: watch::Sender<Option<String>>,
 }
 
-impl Host {
+impl NodeContext {
     /// Returns true once the node is told to stop.
     pub fn is_shutting_down(&self) -> bool {
         // Without the lock, which all requests would contend for.
@@ -69,7 +69,7 @@ impl Host {
     /// Ends this node if an error shows that its disk is damaged: other nodes have what it has lost, and a
     /// damaged leader would fail the same calls for ever. Other corruption does not end it: a row that nobody
     /// can decode is on every node, and bytes from a peer are not this node's.
-    pub fn stop_if_damaged(&self, error: &Error) {
+    pub fn stop_if_corrupt(&self, error: &Error) {
         match error {
             Error::Corrupt { what: DAMAGED, .. } => self.fail(&error.to_string()),
             Error::Corrupt { .. } | Error::Io(_) | Error::Internal(_) => {

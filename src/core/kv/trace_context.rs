@@ -77,7 +77,7 @@ fn lower_hex<const N: usize>(digits: &[u8]) -> Option<[u8; N]> {
 
 /// A request, as far as the work that it caused remembers it. Jobs store it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Cause {
+pub struct TraceContext {
     /// Its ID.
     pub request: RequestId,
     /// The trace that it belongs to.

@@ -7,7 +7,7 @@ use kvdb_core::api::DataState;
 use kvdb_core::error::{Error, Result};
 
 use super::Node;
-use super::members::ask_all;
+use super::members::poll_all;
 
 /// Released log filters name this target.
 const LOG: &str = "kvdb::node::integrity";
@@ -15,13 +15,13 @@ const LOG: &str = "kvdb::node::integrity";
 impl Node {
     /// Begins to replace this node's data by a copy of the leader's. The node takes no log entries meanwhile, so the other
     /// voters must be a majority without it.
-    pub async fn begin_renewal(&self) -> Result<()> {
+    pub async fn begin_resync(&self) -> Result<()> {
         if self.group().leads() {
             let text = "this node leads: hand over first, with `kvdb cluster transfer`";
             return Err(Error::Conflict(text.to_owned()));
         }
         let asked = Instant::now();
-        ask_all(self).await;
+        poll_all(self).await;
         let members = self.group().raft().members();
         let voters = members.iter().filter(|member| member.voter);
         let answers = |id| self.silence_of(id).is_some_and(|silence| silence <= asked.elapsed());
@@ -35,23 +35,25 @@ impl Node {
         }
         if !self.0.renewing.swap(true, Ordering::Relaxed) {
             self.0.judgement.lock().renewal_failure = None;
-            tokio::spawn(self.clone().renew());
+            tokio::spawn(self.clone().resync());
         }
         Ok(())
     }
 
     /// The reason why this node got no new copy when it was last told to.
-    pub fn renewal_failure(&self) -> Option<String> {
+    pub fn resync_failure(&self) -> Option<String> {
         self.0.judgement.lock().renewal_failure.clone()
     }
 
-    async fn renew(self) {
+    async fn resync(self) {
         tracing::info!(target: LOG, "getting a new copy of the data from the leader");
         let renewed = self.group().replace_state().await;
-        match renewed.and_then(|last| self.0.stored_identity.data.set_damage(None).map(|()| last)) {
+        match renewed
+            .and_then(|last| self.0.stored_identity.data.set_corruption(None).map(|()| last))
+        {
             Ok(last) => {
                 tracing::info!(target: LOG, last, "this node has a new copy of the data");
-                self.group().set_damage(None);
+                self.group().set_corruption(None);
                 // Every row of it was counted on arrival.
                 self.0.judgement.lock().state = Some(DataState::Sound);
             }

@@ -4,21 +4,21 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use http::{HeaderMap, HeaderName, HeaderValue};
-use kvdb_core::kv::cause::{self, Cause, RequestId, TraceParent};
+use kvdb_core::kv::trace_context::{self, RequestId, TraceContext, TraceParent};
 use kvdb_node::node::random_bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// `X-Kvdb-Request-Id`. It also carries the ID from a follower to the leader.
-pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static(cause::REQUEST_ID);
-const TRACEPARENT: HeaderName = HeaderName::from_static(cause::TRACEPARENT);
+pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static(trace_context::REQUEST_ID);
+const TRACEPARENT: HeaderName = HeaderName::from_static(trace_context::TRACEPARENT);
 
 /// Returns the cause of a request. A client cannot choose the ID, so it cannot pass its log lines off as another's.
-pub(super) fn take(headers: &mut HeaderMap, is_forwarded: bool) -> Cause {
+pub(super) fn take(headers: &mut HeaderMap, is_forwarded: bool) -> TraceContext {
     let forwarded = is_forwarded.then(|| headers.remove(REQUEST_ID)).flatten();
     let request = forwarded.and_then(|id| RequestId::parse(id.as_bytes())).unwrap_or_else(draw);
     let mut sent = headers.get_all(TRACEPARENT).iter();
     let only = sent.next().filter(|_| sent.next().is_none());
-    Cause { request, trace: only.and_then(|value| TraceParent::parse(value.as_bytes())) }
+    TraceContext { request, trace: only.and_then(|value| TraceParent::parse(value.as_bytes())) }
 }
 
 /// An ID is no secret, so a hashed counter will do. It costs less than the system's randomness.

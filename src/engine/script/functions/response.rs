@@ -8,11 +8,11 @@ use kvdb_core::error::Error;
 use kvdb_core::kv::headers::{Sender, is_value};
 use mlua::{Lua, MultiValue, Table, Value};
 
-use crate::script::answer::AnswerBuilder;
 use crate::script::arguments::{self, lua_string, string_or_none, wrong_type};
 use crate::script::host::Host;
 use crate::script::luau::binding::{function, proxy};
 use crate::script::luau::stack::raise;
+use crate::script::response::ResponseBuilder;
 use crate::script::session::Session;
 use crate::script::value;
 
@@ -83,7 +83,7 @@ fn check_in_time(
     host: &Host,
     lua: &Lua,
     what: &str,
-    is_change: impl FnOnce(&AnswerBuilder) -> bool,
+    is_change: impl FnOnce(&ResponseBuilder) -> bool,
 ) -> mlua::Result<()> {
     let is_late = host
         .session()

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use super::errors::not_leader;
 use super::raft_group::RaftGroup;
-use super::state_machine::{Marked, mark};
+use super::state_machine::{Marked, scrub_marker};
 use super::types::Payload;
 
 /// Maximum time until a mark is committed.
@@ -19,8 +19,8 @@ const MARK_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl RaftGroup {
     /// Appends a mark to the log, and returns its index; only on the leader.
-    pub async fn mark(&self) -> Result<u64> {
-        self.append(mark()).await
+    pub async fn scrub_marker(&self) -> Result<u64> {
+        self.append(scrub_marker()).await
     }
 
     /// Appends an entry that has no effect, and returns its index; only on the leader.

@@ -25,7 +25,7 @@ const RANGE_NAMES_MAX: usize = 256;
 
 /// The cache of one bucket. Its clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct Leaves(Arc<Mutex<Known>>);
+pub struct RankCache(Arc<Mutex<Known>>);
 
 #[derive(Debug, Default)]
 struct Known {
@@ -98,7 +98,7 @@ impl Known {
     }
 }
 
-impl Leaves {
+impl RankCache {
     /// Applies the writes of the command `id`, which follows `prev`.
     pub(in crate::kv::transaction) fn advance(
         &self,
@@ -150,7 +150,7 @@ mod tests {
 
     /// Returns the numbers of wrong reads and of scans, while commands are proposed and some are lost.
     fn play() -> (usize, usize) {
-        let (leaves, mut random) = (Leaves::default(), fastrand::Rng::with_seed(1));
+        let (leaves, mut random) = (RankCache::default(), fastrand::Rng::with_seed(1));
         let (mut entries, mut head, mut wrong, mut scans) =
             (BTreeSet::new(), CommandId::default(), 0, 0);
         for seq in 1..5000 {

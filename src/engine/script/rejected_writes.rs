@@ -6,7 +6,7 @@
 use std::fmt;
 
 use kvdb_core::error::Error;
-use kvdb_core::kv::{Answer, REFUSED_WRITES};
+use kvdb_core::kv::{REFUSED_WRITES, Response};
 use mlua::Lua;
 
 use super::luau::stack;
@@ -16,7 +16,7 @@ const DESCRIBED_MAX: usize = 10;
 
 /// The writes that a call was refused.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct RefusedWrites {
+pub struct RejectedWrites {
     /// The number of writes.
     pub count: u64,
     /// The first of them: function, place in the script, and reason.
@@ -27,7 +27,7 @@ pub struct RefusedWrites {
     pub described_duplicates: Vec<usize>,
 }
 
-impl RefusedWrites {
+impl RejectedWrites {
     /// Notes the error of a function that writes, such as `set`.
     pub(super) fn note(&mut self, lua: &Lua, function: &str, error: &Error) {
         // The script asked for this one, by `if_absent` or `if_version`.
@@ -56,7 +56,7 @@ impl RefusedWrites {
     }
 
     /// Tells the caller how many writes were refused, if the answer looks as if all went well.
-    pub(super) fn add_header(&self, mut answer: Answer) -> Answer {
+    pub(super) fn add_header(&self, mut answer: Response) -> Response {
         if self.count > 0 && answer.is_completed() {
             answer.headers.push((REFUSED_WRITES.to_owned(), self.count.to_string()));
         }
@@ -69,7 +69,7 @@ impl RefusedWrites {
     }
 }
 
-impl fmt::Display for RefusedWrites {
+impl fmt::Display for RejectedWrites {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.count {
             1 => f.write_str("a write was refused")?,

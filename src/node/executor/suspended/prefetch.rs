@@ -28,7 +28,7 @@ pub(in crate::executor) fn submit(
     for request in queue.suspend(queued) {
         let (own_executor, own_queue) = (Arc::clone(executor), Arc::clone(queue));
         let task = move |vm: &mut _| {
-            rehearse(&own_executor, own_queue.bucket, &request, vm);
+            prefetch(&own_executor, own_queue.bucket, &request, vm);
             resume(&own_executor, &own_queue, run);
         };
         if !executor.disk_reads.submit(queue.bucket, task) {
@@ -43,10 +43,10 @@ fn resume(executor: &Executor, queue: &Arc<BucketQueue>, run: u64) {
     }
 }
 
-fn rehearse(executor: &Executor, bucket: BucketId, request: &Request, vm: &mut Option<Vm>) {
+fn prefetch(executor: &Executor, bucket: BucketId, request: &Request, vm: &mut Option<Vm>) {
     let (view, limits) = (&executor.state.view(), executor.limits());
     let Ok(Some(meta)) = &store::meta(&**view, bucket) else { return };
-    eval::rehearse(&mut Context {
+    eval::prefetch(&mut Context {
         request,
         bucket,
         view,

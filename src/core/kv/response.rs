@@ -14,7 +14,7 @@ pub const WARNING: &str = "x-kvdb-warning";
 
 /// The answer to a call. The executor releases it once the call's command is applied.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Answer {
+pub struct Response {
     /// The HTTP status.
     pub status: u16,
     /// Headers beyond those of every answer; names are in lower case.
@@ -32,7 +32,7 @@ pub struct Answer {
     pub idempotency_replayed: bool,
 }
 
-impl Answer {
+impl Response {
     /// Returns true if the call took effect. A call that did not may be sent again under the same idempotency
     /// key.
     pub fn is_completed(&self) -> bool {
@@ -43,11 +43,11 @@ impl Answer {
     pub fn json(value: &impl Serialize) -> Result<Self> {
         let body = serde_json::to_vec(value).map_err(|e| Error::Internal(format!("JSON: {e}")))?;
         let headers = vec![("content-type".to_owned(), "application/json".to_owned())];
-        Ok(Answer { headers, ..Answer::text(body) })
+        Ok(Response { headers, ..Response::text(body) })
     }
 
     /// An answer with status 200 and a text body.
     pub fn text(body: impl Into<Bytes>) -> Self {
-        Answer { status: 200, body: body.into(), ..Answer::default() }
+        Response { status: 200, body: body.into(), ..Response::default() }
     }
 }

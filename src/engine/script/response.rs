@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::Answer;
+use kvdb_core::kv::Response;
 
 use super::call::Handoff;
 
@@ -30,7 +30,7 @@ enum Ending {
 
 /// The answer so far.
 #[derive(Default)]
-pub(super) struct AnswerBuilder {
+pub(super) struct ResponseBuilder {
     status: Option<u16>,
     headers: Vec<(String, String)>,
     pub(super) body: Vec<u8>,
@@ -39,7 +39,7 @@ pub(super) struct AnswerBuilder {
     pub(super) handoff: Option<Handoff>,
 }
 
-impl AnswerBuilder {
+impl ResponseBuilder {
     /// Returns true if the script ended before its last line.
     pub(super) fn has_ended(&self) -> bool {
         self.ending.is_some()
@@ -131,15 +131,15 @@ impl AnswerBuilder {
     }
 
     /// Returns the finished answer, and true if the writes of the script are kept.
-    pub(super) fn finish(mut self) -> (Answer, bool) {
+    pub(super) fn finish(mut self) -> (Response, bool) {
         if let Some(Ending::Repeat(location)) = self.ending {
             let headers = vec![("location".to_owned(), location)];
-            return (Answer { status: 308, headers, ..Answer::default() }, false);
+            return (Response { status: 308, headers, ..Response::default() }, false);
         }
         if let Some(Ending::Abort { status, message }) = self.ending {
             let mut headers = vec![content_type()];
             headers.extend(self.headers.into_iter().filter(|(name, _)| name == RETRY_AFTER));
-            return (Answer { status, headers, body: message, ..Answer::default() }, false);
+            return (Response { status, headers, body: message, ..Response::default() }, false);
         }
         let status = self.status();
         if self.header("content-type").is_none() {
@@ -148,7 +148,7 @@ impl AnswerBuilder {
         let keep = status < 400 || self.commit;
         let (headers, body) = (self.headers, self.body.into());
         let committed = self.commit && status >= 400;
-        (Answer { status, headers, body, committed, ..Answer::default() }, keep)
+        (Response { status, headers, body, committed, ..Response::default() }, keep)
     }
 }
 

@@ -6,7 +6,7 @@ use axum::body::Body;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use http::{HeaderName, HeaderValue, Method, Request, Uri};
-use kvdb_core::testing::{damage, damaged};
+use kvdb_core::testing::{corrupted, corruption};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -49,14 +49,14 @@ impl Names {
 
 /// A request that may be invalid.
 #[derive(Clone)]
-pub(super) struct Ask {
+pub(super) struct GeneratedRequest {
     pub(super) method: String,
     pub(super) uri: String,
     pub(super) headers: Vec<(String, Vec<u8>)>,
     pub(super) body: Vec<u8>,
 }
 
-impl fmt::Debug for Ask {
+impl fmt::Debug for GeneratedRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "\n{} {}", self.method, self.uri)?;
         for (name, value) in &self.headers {
@@ -67,7 +67,7 @@ impl fmt::Debug for Ask {
     }
 }
 
-impl Ask {
+impl GeneratedRequest {
     /// The request as the HTTP library passes it on; `None` if the library would refuse it.
     pub(super) fn request(&self, names: &Names) -> Option<Request<Body>> {
         let mut request = Request::new(Body::from(self.body.clone()));
@@ -99,13 +99,9 @@ impl Ask {
     }
 }
 
-pub(super) fn ask() -> impl Strategy<Value = Ask> {
-    (method(), uri(), vec(header(), 0..4), body()).prop_map(|(method, uri, headers, body)| Ask {
-        method,
-        uri,
-        headers,
-        body,
-    })
+pub(super) fn request() -> impl Strategy<Value = GeneratedRequest> {
+    (method(), uri(), vec(header(), 0..4), body())
+        .prop_map(|(method, uri, headers, body)| GeneratedRequest { method, uri, headers, body })
 }
 
 fn one_of(words: &'static [&'static str]) -> impl Strategy<Value = String> + Clone {
@@ -377,10 +373,11 @@ fn body() -> impl Strategy<Value = Vec<u8>> {
         2 => one_of(&["1", "-1", "+9223372036854775807", "0.5", "1e308", "nan", "", "0x1", " 1"]).prop_map(text),
         3 => source().prop_map(text),
     ];
-    let damaged = (sound.clone(), damage(6)).prop_map(|(bytes, damage)| damaged(bytes, &damage));
+    let corrupted = (sound.clone(), corruption(6))
+        .prop_map(|(bytes, corruption)| corrupted(bytes, &corruption));
     prop_oneof![
         12 => sound,
-        4 => damaged,
+        4 => corrupted,
         2 => vec(any::<u8>(), 0..200),
         1 => (0..4usize).prop_map(|what| ["[", "{\"a\":", "{\"txn\":[", "a=1&"][what].repeat(20_000).into_bytes()),
         1 => Just(vec![b'x'; (1 << 20) + 1]),

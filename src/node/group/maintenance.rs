@@ -27,7 +27,7 @@ impl Group {
     pub(super) async fn tick(&self, bucket: BucketId, until: u64) -> Result<()> {
         match self.leads() {
             true => self.own_tick(TickRequest { bucket, until }).await,
-            false => self.ask_leader("/peer/tick", &TickRequest { bucket, until }).await,
+            false => self.request_leader("/peer/tick", &TickRequest { bucket, until }).await,
         }
     }
 
@@ -48,7 +48,7 @@ impl Group {
                 Ok(is_built) => {
                     tracing::debug!(target: "kvdb::group::upkeep", is_built, "a filter of idempotency records was due")
                 }
-                Err(error) => self.0.host.stop_if_damaged(&error),
+                Err(error) => self.0.host.stop_if_corrupt(&error),
             }
         }
         Next::Interval

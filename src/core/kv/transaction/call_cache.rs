@@ -19,7 +19,7 @@ use crate::mutant::{self, Mutant};
 const ENTRIES_MAX: usize = 32;
 
 #[derive(Debug, Default)]
-pub(in crate::kv) struct Setup {
+pub(in crate::kv) struct CallCache {
     pub(super) policy: Option<Arc<Policy>>,
     pub(super) catalog: Option<Option<Arc<Catalog>>>,
     scripts: Vec<(ScriptName, Arc<Script>)>,
@@ -39,7 +39,7 @@ fn hash(credential: &Credential) -> u64 {
     xxh3_64(credential.secret().unwrap_or_default().as_bytes())
 }
 
-impl Setup {
+impl CallCache {
     /// Returns true if the cache is still right after a write of this row. A new table does not need to be listed.
     pub(super) fn survives(row: &Row) -> bool {
         match row.table {
