@@ -12,14 +12,13 @@ use clap::{Args, Parser, Subcommand};
 use cluster_tests::process::binary;
 use cluster_tests::scenario::Scenario;
 
-use crate::costs;
 use crate::databases::postgres;
 use crate::machine::{self, Machine};
 use crate::processes::find_program;
 use crate::progress::print_progress;
 use crate::report;
 use crate::results::{Results, RowResult, RunSettings};
-use crate::rows::{self, COSTS, Measured, Row, Selection};
+use crate::rows::{self, Measured, Row};
 use crate::settings::Settings;
 use crate::testbed::Testbed;
 use crate::{soak, supervise};
@@ -70,7 +69,7 @@ struct RunArgs {
     /// Less data, and shorter and fewer rounds, to finish within minutes.
     #[arg(long)]
     quick: bool,
-    /// Measure only these rows, separated by commas; `costs` measures what a command costs.
+    /// Measure only these rows, separated by commas.
     #[arg(long, value_delimiter = ',')]
     rows: Vec<String>,
     /// Rounds of a row. Default: 5; quick: 1.
@@ -129,10 +128,6 @@ pub fn main() -> Result<ExitCode, String> {
                 let target = row.result(Ok(Measured::default())).target_text();
                 println!("{:<18} {target:>6}  {}; against {}", row.name, row.what, row.peer);
             }
-            println!(
-                "{COSTS:<18} {:>6}  commits, messages, bytes and time of a command, on ours",
-                "-"
-            );
             Ok(ExitCode::SUCCESS)
         }
         Action::Docs { results } => {
@@ -176,7 +171,7 @@ fn supervised(
 /// Measures the selected rows; returns true if none failed.
 fn measure_all(
     args: &RunArgs,
-    selection: &Selection,
+    selection: &[&Row],
     mut testbed: Testbed,
     dir: &Path,
 ) -> Result<bool, String> {
@@ -188,7 +183,7 @@ fn measure_all(
     let checkpoint = path.with_extension("unfinished.json");
     let mut results = empty_results(&testbed)?;
     if args.resume {
-        let selected: Vec<_> = selection.rows.iter().map(|row| row.name).collect();
+        let selected: Vec<_> = selection.iter().map(|row| row.name).collect();
         results = results.resume(&checkpoint, &selected)?;
         testbed.series = results.series.clone();
     } else if checkpoint.exists() {
@@ -198,15 +193,8 @@ fn measure_all(
         print_progress(&format!("{name}: {version}"));
     }
     measure_rows(args, selection, &mut testbed, &mut results, &checkpoint)?;
-    let costs = if selection.costs {
-        print_progress("== the cost of a command");
-        costs::costs(&mut testbed)
-    } else {
-        Ok(Vec::new())
-    };
     let plots_ok = !args.writes_documents() || measure_plots(&mut testbed);
     results.at = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
-    results.costs = costs.clone().unwrap_or_default();
     results.series = std::mem::take(&mut testbed.series);
     results.write(&path)?;
     if args.writes_documents() {
@@ -215,20 +203,11 @@ fn measure_all(
     let targets = || results.rows.iter().filter(|row| row.has_target());
     let (met, all) = (targets().filter(|row| row.met()).count(), targets().count());
     print_progress(&format!("{met} of {all} targets met; {}", path.display()));
-    if let Err(reason) = &costs {
-        print_progress(&format!("{COSTS} failed: {reason}"));
-    }
-    let is_complete = costs.is_ok() && plots_ok && results.rows.iter().all(RowResult::is_measured);
-    // A run without rows has written no checkpoint, so an existing one belongs to another run.
-    if !results.rows.is_empty() {
-        if is_complete {
-            std::fs::remove_file(&checkpoint)
-                .map_err(|e| format!("{}: {e}", checkpoint.display()))?;
-        } else {
-            print_progress(
-                "to keep the measured rows, repeat the command with --resume (RESUME=1)",
-            );
-        }
+    let is_complete = plots_ok && results.rows.iter().all(RowResult::is_measured);
+    if is_complete {
+        std::fs::remove_file(&checkpoint).map_err(|e| format!("{}: {e}", checkpoint.display()))?;
+    } else {
+        print_progress("to keep the measured rows, repeat the command with --resume (RESUME=1)");
     }
     Ok(is_complete && !results.rows.iter().any(RowResult::fails))
 }
@@ -250,19 +229,19 @@ fn empty_results(testbed: &Testbed) -> Result<Results, String> {
 /// Adds the selected rows that `results` lacks, and saves the results after each row.
 fn measure_rows(
     args: &RunArgs,
-    selection: &Selection,
+    selection: &[&Row],
     testbed: &mut Testbed,
     results: &mut Results,
     checkpoint: &Path,
 ) -> Result<(), String> {
     print_progress("row                     ours      peer    ratio  target");
     let settings = testbed.settings;
-    for (row, number) in selection.rows.iter().zip(1..) {
+    for (row, number) in selection.iter().zip(1..) {
         if let Some(done) = results.rows.iter().find(|done| done.name == row.name) {
             println!("{}", done.line());
             continue;
         }
-        print_progress(&format!("== {} ({number} of {})", row.name, selection.rows.len()));
+        print_progress(&format!("== {} ({number} of {})", row.name, selection.len()));
         if args.writes_documents() {
             testbed.settings = settings.for_published(row.name);
         }

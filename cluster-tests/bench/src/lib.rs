@@ -38,7 +38,6 @@ pub mod load;
 pub mod testbed;
 
 // Measurements and their report.
-pub mod costs;
 pub mod report;
 pub mod rows;
 pub mod soak;

@@ -103,12 +103,6 @@ pub fn peak_resident_bytes(pid: u32) -> f64 {
     value_of(&format!("/proc/{pid}/status"), "VmHWM:") * 1024.0
 }
 
-/// Returns the bytes that a process wrote to disk.
-#[must_use]
-pub fn written_bytes(pid: u32) -> f64 {
-    value_of(&format!("/proc/{pid}/io"), "write_bytes:")
-}
-
 fn value_of(path: &str, name: &str) -> f64 {
     let text = fs::read_to_string(path).unwrap_or_default();
     let line = text.lines().find_map(|line| line.strip_prefix(name));

@@ -302,7 +302,7 @@ impl Testbed {
     }
 
     /// Measures a figure, and what else the machine did meanwhile.
-    pub fn measure_with_noise(
+    fn measure_with_noise(
         &mut self,
         measure: &mut impl FnMut(&mut Testbed) -> Result<f64, String>,
     ) -> Result<(f64, Noise), String> {

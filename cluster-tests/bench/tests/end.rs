@@ -37,7 +37,7 @@ impl Run {
         let _ = fs::remove_dir_all(&dir);
         fs::create_dir_all(&dir).unwrap();
         let program = Command::new(env!("CARGO_BIN_EXE_bench"))
-            .args(["run", "--quick", "--rows", "costs", "--dir"])
+            .args(["run", "--quick", "--rows", "hot-counter", "--dir"])
             .arg(&dir)
             .stdout(Stdio::null())
             .stderr(Stdio::null())
@@ -121,7 +121,7 @@ fn killed_supervisor_leaves_no_process_and_the_next_run_deletes_its_data() {
     run.wait_for("all processes to be gone", |run| run.started().is_empty());
     assert!(run.data().is_some(), "nobody could delete it");
     run.program = Command::new(env!("CARGO_BIN_EXE_bench"))
-        .args(["run", "--rows", "costs", "--dir"])
+        .args(["run", "--rows", "hot-counter", "--dir"])
         .arg(&run.dir)
         .stderr(Stdio::null())
         .spawn()

@@ -5,8 +5,6 @@ use rand_distr::{Distribution, Zipf};
 
 /// Bytes of a value.
 pub const VALUE_BYTES: usize = 256;
-/// Bytes of a key.
-pub const KEY_BYTES: usize = 16;
 /// Exponent of the skewed choice of accounts: that of the transfer benchmark which others publish.
 const SKEW: f64 = 1.5;
 /// Initial balance of each account.
@@ -155,8 +153,8 @@ mod tests {
 
     #[test]
     fn keys_and_values_have_their_sizes() {
-        assert_eq!(key(7).len(), KEY_BYTES);
-        assert_eq!(account(9_999).len(), KEY_BYTES);
+        assert_eq!(key(7).len(), 16);
+        assert_eq!(account(9_999).len(), 16);
         let mut random = RandomData::new(1, 2);
         assert_eq!(random.value().len(), VALUE_BYTES);
         assert_eq!(random.value_of(1001).len(), 1001);

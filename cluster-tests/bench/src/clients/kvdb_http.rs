@@ -40,15 +40,6 @@ end
 kvdb.print(next)
 "#;
 
-/// Keeps a processor busy for a number of loop iterations.
-pub const SPIN: &str = r#"
-local sum = 0
-for turn = 1, tonumber(kvdb.var.turns) do
-  sum = (sum * 31 + turn) % 1000003
-end
-kvdb.print(sum)
-"#;
-
 /// Creates the requests of a client, and checks the answers.
 pub struct KvdbRequests {
     bucket: &'static str,

@@ -19,4 +19,4 @@ pub mod viewers;
 pub mod watchers;
 pub mod ycsb;
 
-pub use input::{BALANCE, KEY_BYTES, Operation, RandomData, VALUE_BYTES, account, key, sized_key};
+pub use input::{BALANCE, Operation, RandomData, VALUE_BYTES, account, key, sized_key};

@@ -15,7 +15,7 @@ use tokio::runtime::Handle;
 use super::cluster::{DatabaseCluster, READY, wait_until_idle};
 use super::dataset::{Dataset, ValueKind, in_batches};
 use super::wait::POLL;
-use crate::clients::kvdb_http::{BANK, COUNT, SPIN, TRANSFER, VALUES, transaction};
+use crate::clients::kvdb_http::{BANK, COUNT, TRANSFER, VALUES, transaction};
 use crate::clients::ycsb::RECORD_BYTES;
 use crate::processes::die_with_parent;
 use crate::progress::print_progress;
@@ -26,8 +26,6 @@ const LOAD_MAX: Duration = Duration::from_secs(60);
 const OPERATIONS_MAX: usize = 1000;
 /// Maximum size of a transaction's body, with some margin below the limit of 1 MiB.
 const BODY_BYTES: usize = 900 << 10;
-/// Name of the bucket with the slow script.
-pub const SLOW_BUCKET: &str = "slow";
 
 /// The cluster.
 pub struct KvdbCluster {
@@ -43,12 +41,11 @@ impl KvdbCluster {
         let mut ours = KvdbCluster { cluster, runtime: runtime.clone() };
         let leader = ours.leader_id()?;
         ours.runtime.clone().block_on(async {
-            for bucket in [VALUES, BANK, SLOW_BUCKET] {
+            for bucket in [VALUES, BANK] {
                 ours.cluster.create_bucket(leader, bucket, "").await;
             }
             ours.cluster.put_script(leader, BANK, "transfer", TRANSFER).await;
             ours.cluster.put_script(leader, BANK, "count", COUNT).await;
-            ours.cluster.put_script(leader, SLOW_BUCKET, "spin", SPIN).await;
         });
         Ok(ours)
     }

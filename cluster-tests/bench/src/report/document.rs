@@ -1,6 +1,5 @@
 //! Fills the templates of `docs/performance.md` and `results.md` with the figures of a run.
 
-use super::costs;
 use super::plots::Plot;
 use crate::results::{Results, RowResult};
 use crate::rows::{ROWS, Row};
@@ -11,7 +10,7 @@ const TEMPLATE: &str = include_str!("performance.md");
 const RESULTS_TEMPLATE: &str = include_str!("results.md");
 
 /// Units of sizes, for which one round is enough.
-const SIZE_UNITS: [&str; 3] = ["KiB", "MiB", "ratio"];
+const SIZE_UNITS: [&str; 2] = ["KiB", "MiB"];
 
 /// The rows with which the page opens. Each is described without reference to another row.
 const HEADLINE: [(&str, &str, &str); 9] = [
@@ -111,7 +110,6 @@ fn fill(template: &str, results: &Results, plots: &[Plot]) -> String {
         ("distance", selection(&DISTANCE, &rows)),
         ("table", table(&rows)),
         ("notes", notes(&rows) + &omitted(results)),
-        ("costs", costs::table(&results.costs)),
         ("machine", machine(results)),
         ("versions", versions(results)),
         ("how", how(results)),
@@ -160,7 +158,6 @@ fn figures(row: &RowResult) -> [String; 3] {
     let Summary { ours, peer, ratio } = Summary::of(&row.rounds);
     let unit = match &*row.unit {
         "1/s" => "/s".to_owned(),
-        "ratio" => String::new(),
         unit => format!(" {unit}"),
     };
     let [ours, peer, ratio] = [ours, peer, ratio].map(format_figure);
@@ -244,7 +241,7 @@ mod tests {
             rows: vec![
                 example_row("put-grpc", &[(8000.0, 2000.0), (9000.0, 3000.0), (9000.0, 2000.0)]),
                 example_row("get-leader", &[(3.0, 1.0)]),
-                example_row("backup", &[(3.0, 2.0)]),
+                example_row("restart", &[(3.0, 2.0)]),
             ],
             versions: vec![("etcd".into(), "3.4.23".into())],
             build: "release".into(),
@@ -272,7 +269,7 @@ mod tests {
 
     #[test]
     fn a_timing_of_one_round_is_not_published() {
-        assert!(!rendered().contains("`backup`"));
+        assert!(!rendered().contains("`restart`"));
     }
 
     #[test]

@@ -1,6 +1,5 @@
 //! Writes the results of a run for readers: `docs/performance.md`, this package's `results.md`, and the plots.
 
-mod costs;
 mod document;
 mod plots;
 

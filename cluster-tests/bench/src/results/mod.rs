@@ -1,6 +1,5 @@
 //! The results of a run, as they are stored: the document and the plots are made from them.
 
-mod cost;
 mod row;
 mod series;
 
@@ -11,7 +10,6 @@ use serde::{Deserialize, Serialize};
 use crate::machine::Machine;
 use crate::settings::Settings;
 
-pub use cost::{Cost, Usage};
 pub use row::RowResult;
 pub use series::{Lines, Series};
 
@@ -33,9 +31,6 @@ pub struct Results {
     pub versions: Vec<(String, String)>,
     /// The rows, in the order of the table.
     pub rows: Vec<RowResult>,
-    /// Cost of a command, for each load.
-    #[serde(default)]
-    pub costs: Vec<Cost>,
     /// Points of the plots.
     pub series: Series,
 }

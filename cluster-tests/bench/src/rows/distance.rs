@@ -5,15 +5,16 @@ use std::time::{Duration, Instant};
 
 use cluster_tests::launch::{BENCH_KEEP_ENTRIES, CLUSTER_SECRET, Launch};
 use cluster_tests::relay::{Link, Relay};
+use cluster_tests::status::Status;
 use cluster_tests::wait::holds;
+use kvdb::bench::Plan;
 
-use super::rejoin::{FullCluster, purge, status};
 use super::row::{Measured, Row};
 use crate::clients::Operation;
 use crate::clients::kvdb_http::VALUES;
 use crate::databases::etcd::EtcdCluster;
 use crate::databases::kvdb::{KvdbCluster, place};
-use crate::databases::{DatabaseCluster, Dataset, READY, wait_for};
+use crate::databases::{DatabaseCluster, Dataset, READY, ValueKind, wait_for};
 use crate::load::{run_etcd_load, run_kvdb_load};
 use crate::settings::{CLIENTS, KEYS};
 use crate::stats::Direction::{AtLeast, AtMost, Reported};
@@ -22,6 +23,7 @@ use crate::testbed::Testbed;
 
 /// At 100 ms, this allows 1.15 round trips where etcd needs 1.06.
 const WRITERS_TARGET: f64 = 1.08;
+const SNAPSHOT_VALUE_BYTES: usize = 1024;
 const SNAPSHOT_ROUNDS_MAX: usize = 3;
 const SNAPSHOT_TIME_MAX: Duration = Duration::from_secs(600);
 
@@ -113,8 +115,9 @@ fn latency(
 fn snapshot(testbed: &mut Testbed) -> Result<Measured, String> {
     let relay = Relay::new(testbed.runtime.handle());
     let launch = Launch::of(3).keep_entries(BENCH_KEEP_ENTRIES).relay(&relay);
-    let FullCluster { ours, leader, mebibytes } = FullCluster::start(testbed, "snapshot", &launch)?;
-    purge(testbed, &ours, leader, 0)?;
+    let keys: u64 = testbed.settings.scaled(1 << 20, 1 << 16);
+    let (ours, leader) = start_with_purged_log(testbed, &launch, keys)?;
+    let mebibytes = (keys * SNAPSHOT_VALUE_BYTES as u64) >> 20;
     let source = RefCell::new(SnapshotSource { ours, leader, relay, last_id: 3 });
     let rounds = testbed.settings.rounds.min(SNAPSHOT_ROUNDS_MAX);
     let rounds = testbed.measure_rounds(
@@ -123,6 +126,34 @@ fn snapshot(testbed: &mut Testbed) -> Result<Measured, String> {
         |testbed| source.borrow_mut().send(testbed, Link::default()),
     )?;
     Ok(Measured { rounds, note: format!("{mebibytes} MiB of values; both sides use the relay") })
+}
+
+/// Starts and fills a cluster, and waits until a snapshot has replaced its log. Returns the cluster and its leader.
+fn start_with_purged_log(
+    testbed: &mut Testbed,
+    launch: &Launch,
+    keys: u64,
+) -> Result<(KvdbCluster, u64), String> {
+    testbed.clear();
+    let mut ours = testbed.start_kvdb("snapshot", launch)?;
+    let leader = ours.leader_id()?;
+    let kind = ValueKind::Random(SNAPSHOT_VALUE_BYTES);
+    ours.insert(&Dataset { bucket: VALUES, keys: 0..keys, kind })?;
+    ours.settle()?;
+    // The first seconds after loading are slow, so they must not be measured.
+    let duration = testbed.settings.scaled(Duration::from_secs(10), Duration::from_millis(500));
+    let warmup = Plan { duration, ..testbed.settings.closed(CLIENTS) };
+    run_kvdb_load(&warmup, &ours.leader_url()?, testbed.seed(), Operation::Put(KEYS))?;
+    testbed.runtime.block_on(ours.cluster.admin("POST", leader, "/-/cluster/snapshot", ""));
+    wait_for("the leader to purge its log", READY, || {
+        let purged = status(testbed, &ours, leader)?.purged_index;
+        holds(purged > Some(0), || format!("purged to {purged:?}"))
+    })?;
+    Ok((ours, leader))
+}
+
+fn status(testbed: &Testbed, ours: &KvdbCluster, id: u64) -> Result<Status, String> {
+    testbed.runtime.block_on(ours.cluster.try_status(id))
 }
 
 /// A cluster that has purged its log.

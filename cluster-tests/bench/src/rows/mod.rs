@@ -7,32 +7,25 @@
 mod aged;
 mod apps;
 mod background;
-mod backup;
 mod conduit;
-mod disk;
 mod distance;
-mod expiry;
 mod indexes;
-mod jobs;
 mod large;
 mod latency;
 mod live;
+mod load_memory;
 mod locks;
-mod mixed;
 mod outage;
 mod overload;
 mod queue;
 mod rates;
 mod records;
-mod rejoin;
 mod released;
 mod row;
-mod scripts;
 mod sizes;
 mod streams;
 mod table;
 mod tls;
-mod tools;
 mod watches;
 mod web;
 mod writes;
@@ -44,28 +37,15 @@ pub(crate) use row::has_pgo;
 pub use row::{Measured, Row};
 pub use table::ROWS;
 
-/// Name of the measurement in `costs.rs`. It is selected like a row, but has no other side and no
-/// ratio.
-pub const COSTS: &str = "costs";
-
-/// The selected measurements.
-pub struct Selection {
-    /// Rows, in the order of the table.
-    pub rows: Vec<&'static Row>,
-    /// Measure what a command costs.
-    pub costs: bool,
-}
-
-/// Selects measurements by name; no names select all.
-pub fn select(names: &[String]) -> Result<Selection, String> {
-    let known = || ROWS.iter().map(|row| row.name).chain([COSTS]);
+/// Selects rows by name, in the order of the table; no names select all.
+pub fn select(names: &[String]) -> Result<Vec<&'static Row>, String> {
+    let known = || ROWS.iter().map(|row| row.name);
     if let Some(name) = names.iter().find(|name| known().all(|known| known != *name)) {
         let known: Vec<_> = known().collect();
         return Err(format!("no row `{name}`; there are: {}", known.join(", ")));
     }
     let wanted = |wanted: &str| names.is_empty() || names.iter().any(|name| name == wanted);
-    let rows = ROWS.iter().filter(|row| wanted(row.name)).collect();
-    Ok(Selection { rows, costs: wanted(COSTS) })
+    Ok(ROWS.iter().filter(|row| wanted(row.name)).collect())
 }
 
 #[cfg(test)]

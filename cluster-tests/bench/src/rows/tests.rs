@@ -37,8 +37,6 @@ const TARGETS: &[(&str, char, f64)] = &[
     ("ycsb-f", '-', 0.0),
     ("put-p50", '≤', 0.7),
     ("put-p99", '≤', 0.5),
-    ("mixed-p99", '≤', 1.0),
-    ("slow-script", '≤', 1.5),
     ("watch-1000", '≥', 0.9),
     ("watch-10000", '≥', 0.9),
     ("watch-fanout", '≤', 1.0),
@@ -51,15 +49,7 @@ const TARGETS: &[(&str, char, f64)] = &[
     ("put-spread", '≥', 0.8),
     ("transfer-spread", '≥', 0.8),
     ("put-idempotent", '≥', 0.7),
-    ("expiry", '≤', 1.0),
-    ("idle-buckets", '≤', 1.0),
-    ("dev-save", '≤', 1.0),
-    ("test-100", '≤', 1.0),
     ("load-memory", '≤', 1.2),
-    ("jobs-idle", '≤', 1.0),
-    ("job-start", '≤', 1.0),
-    ("job-rate", '≥', 0.5),
-    ("send-hanging", '≤', 1.0),
     ("app-empty", '≥', 0.8),
     ("article-key", '≥', 0.45),
     ("article-node", '≥', 1.0),
@@ -87,7 +77,6 @@ const TARGETS: &[(&str, char, f64)] = &[
     ("outage", '≤', 0.7),
     ("memory", '≤', 0.25),
     ("restart", '≤', 0.25),
-    ("disk-bytes", '≤', 1.0),
     ("overload", '≥', 0.7),
     ("overload-quiet", '≤', 3.0),
     ("five-million", '≥', 0.85),
@@ -97,8 +86,6 @@ const TARGETS: &[(&str, char, f64)] = &[
     ("delayed-get", '≥', 0.4),
     ("delayed-script", '-', 0.0),
     ("delayed-released", '≥', 3.0),
-    ("rejoin", '≥', 0.8),
-    ("backup", '≥', 0.85),
     ("put-2-ms", '-', 0.0),
     ("put-30-ms", '-', 0.0),
     ("put-100-ms", '-', 0.0),
@@ -132,13 +119,9 @@ fn row_names_need_no_quotes_in_a_shell() {
 #[test]
 fn rows_are_selected_by_name_in_table_order() {
     let names = ["restart".to_owned(), "put-grpc".to_owned()];
-    let some = select(&names).unwrap();
-    let chosen_names: Vec<_> = some.rows.iter().map(|row| row.name).collect();
-    assert_eq!((chosen_names, some.costs), (vec!["put-grpc", "restart"], false));
-    let all = select(&[]).unwrap();
-    assert_eq!((all.rows.len(), all.costs), (ROWS.len(), true));
-    let costs = select(&[COSTS.to_owned()]).unwrap();
-    assert_eq!((costs.rows.len(), costs.costs), (0, true));
+    let chosen_names: Vec<_> = select(&names).unwrap().iter().map(|row| row.name).collect();
+    assert_eq!(chosen_names, ["put-grpc", "restart"]);
+    assert_eq!(select(&[]).unwrap().len(), ROWS.len());
     let refused = select(&["put".to_owned()]).err().unwrap();
     assert!(refused.contains("put-grpc"), "{refused}");
 }
