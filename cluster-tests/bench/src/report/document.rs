@@ -58,27 +58,15 @@ const LARGE: [(&str, &str, &str); 2] = [
 ];
 
 /// The rows about aged data.
-const AGED: [(&str, &str, &str); 8] = [
+const AGED: [(&str, &str, &str); 2] = [
     ("aged-issues", "The 20 newest open issues", "Fresh data"),
     ("aged-issues-busy", "The same during updates", "Fresh data"),
-    ("aged-queue", "The first 20 jobs of a queue", "Fresh data"),
-    ("aged-queue-busy", "The same during updates", "Fresh data"),
-    ("aged-leaders", "The top 20 of a leaderboard, and a rank", "Fresh data"),
-    ("aged-leaders-busy", "The same during updates", "Fresh data"),
-    ("aged-sessions", "A user's sessions, among expired ones", "Fresh data"),
-    ("aged-sessions-busy", "The same during updates", "Fresh data"),
 ];
 
 /// The rows with a delay between the nodes.
-const DISTANCE: [(&str, &str, &str); 10] = [
+const DISTANCE: [(&str, &str, &str); 4] = [
     ("put-2-ms", "Write at 2 ms", "etcd"),
-    ("put-30-ms", "Write at 30 ms", "etcd"),
     ("put-100-ms", "Write at 100 ms", "etcd"),
-    ("writers-2-ms", "Write at 2 ms, 64 clients", "etcd"),
-    ("writers-30-ms", "Write at 30 ms, 64 clients", "etcd"),
-    ("writers-100-ms", "Write at 100 ms, 64 clients", "etcd"),
-    ("get-2-ms", "Linearizable read at 2 ms", "etcd"),
-    ("get-30-ms", "Linearizable read at 30 ms", "etcd"),
     ("get-100-ms", "Linearizable read at 100 ms", "etcd"),
     ("snapshot-80-ms", "Snapshot transfer at 80 ms", "No delay"),
 ];
