@@ -6,8 +6,8 @@
 //! has several rounds, whose ratios are summarized by [`stats`]. The [`results`] are stored, and [`report`]
 //! turns them into `docs/performance.md` and its plots.
 //!
-//! Independent of that, [`instructions`] counts the processor instructions of the [`pieces`] of a call. The
-//! counts are the same on a busy machine, so they show whether a change of the code made a call more
+//! Independent of that, [`instructions`] counts the processor instructions of the [`microbenchmarks`].
+//! The counts are the same on a busy machine, so they show whether a change of the code made a call more
 //! expensive.
 //!
 //! Invariants:
@@ -42,9 +42,9 @@ pub mod report;
 pub mod rows;
 pub mod soak;
 
-// Instructions of the pieces of a call.
+// Microbenchmarks and their instruction counts.
 pub mod instructions;
-pub mod pieces;
+pub mod microbenchmarks;
 
 // The command line. It is in the library because no suite runs the unit tests of a binary.
 pub mod cli;

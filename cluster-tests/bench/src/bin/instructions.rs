@@ -1,4 +1,4 @@
-//! `instructions`: counts the instructions of each piece of a call with callgrind.
+//! `instructions`: counts the instructions of each microbenchmark with callgrind.
 #![expect(clippy::print_stdout, reason = "it is what the program is for")]
 
 use std::io;
@@ -6,12 +6,12 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use bench::instructions::{self, Table, Verdict};
-use bench::pieces::{PIECES, Piece, find_piece};
+use bench::microbenchmarks::{MICROBENCHMARKS, Microbenchmark, find_microbenchmark};
 use clap::{Parser, Subcommand};
 
-/// Counts the instructions of each piece of a call, and compares them with the table in the repository.
+/// Counts the instructions of each microbenchmark, and compares them with the table in the repository.
 ///
-/// The exit status is 0 if no piece rose by more than a tenth, 1 if one did or if the table has other pieces,
+/// The exit status is 0 if no microbenchmark rose by more than a tenth, 1 if one did or if the table has other microbenchmarks,
 /// 2 if nothing could be counted.
 #[derive(Parser)]
 #[command(verbatim_doc_comment)]
@@ -24,24 +24,24 @@ struct Cli {
 enum Command {
     /// Counts and compares with the table.
     Check {
-        /// Only pieces whose names contain one of these words.
+        /// Only microbenchmarks whose names contain one of these words.
         words: Vec<String>,
     },
     /// Counts and writes the table.
     Baseline,
-    /// Writes the profile of one piece, for callgrind_annotate or kcachegrind.
+    /// Writes the profile of one microbenchmark, for callgrind_annotate or kcachegrind.
     Profile {
-        /// Name of the piece.
-        piece: String,
+        /// Name of the microbenchmark.
+        name: String,
         /// File for the profile.
         file: PathBuf,
     },
-    /// Runs one piece; callgrind uses this.
+    /// Runs one microbenchmark; callgrind uses this.
     Run {
-        /// Name of the piece.
-        piece: String,
+        /// Name of the microbenchmark.
+        name: String,
     },
-    /// Lists the pieces.
+    /// Lists the microbenchmarks.
     List,
 }
 
@@ -59,22 +59,25 @@ fn run(command: Command) -> io::Result<ExitCode> {
     match command {
         Command::Check { words } => return check(&words),
         Command::Baseline => baseline()?,
-        Command::Profile { piece, file } => {
-            let counted = instructions::count(named(&piece)?, Some(&file))?;
-            println!("{piece}: {} instructions a call; {}", counted.per_call, file.display());
+        Command::Profile { name, file } => {
+            let counted = instructions::count(named(&name)?, Some(&file))?;
+            println!("{name}: {} instructions a call; {}", counted.per_call, file.display());
         }
-        Command::Run { piece } => instructions::run(named(&piece)?).map_err(io::Error::other)?,
-        Command::List => {
-            PIECES.iter().for_each(|piece| println!("{:<24}{}", piece.name, piece.what))
-        }
+        Command::Run { name } => instructions::run(named(&name)?).map_err(io::Error::other)?,
+        Command::List => MICROBENCHMARKS
+            .iter()
+            .for_each(|benchmark| println!("{:<24}{}", benchmark.name, benchmark.what)),
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn named(name: &str) -> io::Result<&'static Piece> {
-    let unknown =
-        || io::Error::other(format!("there is no piece `{name}`: `instructions list` has them"));
-    find_piece(name).ok_or_else(unknown)
+fn named(name: &str) -> io::Result<&'static Microbenchmark> {
+    let unknown = || {
+        io::Error::other(format!(
+            "there is no microbenchmark `{name}`: `instructions list` has them"
+        ))
+    };
+    find_microbenchmark(name).ok_or_else(unknown)
 }
 
 fn read_baseline() -> io::Result<Table> {
@@ -108,10 +111,15 @@ fn check(words: &[String]) -> io::Result<ExitCode> {
     }
     let is = |verdict| differences.iter().any(|difference| difference.verdict() == verdict);
     if is(Verdict::Fell) {
-        println!("a piece fell: `make bench-check UPDATE=1`, so that the next rise is seen");
+        println!(
+            "a microbenchmark fell: `make bench-check UPDATE=1`, so that the next rise is seen"
+        );
     }
     if differences.is_empty() {
-        return Err(io::Error::other(format!("no piece has {} in its name", words.join(" or "))));
+        return Err(io::Error::other(format!(
+            "no microbenchmark has {} in its name",
+            words.join(" or ")
+        )));
     }
     if !instructions::passes(&differences) {
         println!(
@@ -119,6 +127,6 @@ fn check(words: &[String]) -> io::Result<ExitCode> {
         );
         return Ok(ExitCode::from(1));
     }
-    println!("bench-check: ok, {} pieces", now.rows.len());
+    println!("bench-check: ok, {} microbenchmarks", now.rows.len());
     Ok(ExitCode::SUCCESS)
 }

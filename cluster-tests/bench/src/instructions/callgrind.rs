@@ -1,16 +1,16 @@
-//! Runs a piece under callgrind and reads the number of instructions.
+//! Runs a microbenchmark under callgrind and reads the number of instructions.
 
 use std::io;
 use std::path::Path;
 use std::process::Command;
 
 use super::run::counted_runs;
-use crate::pieces::Piece;
+use crate::microbenchmarks::Microbenchmark;
 
 /// Pattern for the name of the measured function, mangled or not.
-const MEASURED: &str = "*pieces*measured*";
+const MEASURED: &str = "*microbenchmarks*measured*";
 
-/// Attempts for a piece that waits for a node: under callgrind, a node on a busy machine may lose its
+/// Attempts for a microbenchmark that waits for a node: under callgrind, a node on a busy machine may lose its
 /// leadership, or answer too late.
 const ATTEMPTS_MAX: usize = 3;
 
@@ -21,27 +21,28 @@ pub struct Counted {
     pub per_call: u64,
 }
 
-/// Counts the instructions of a piece by running this program again under callgrind. `profile` names a file
+/// Counts the instructions of a microbenchmark by running this program again under callgrind. `profile` names a file
 /// to keep the profile in.
-pub fn count(piece: &Piece, profile: Option<&Path>) -> io::Result<Counted> {
+pub fn count(benchmark: &Microbenchmark, profile: Option<&Path>) -> io::Result<Counted> {
     let directory = tempfile::tempdir()?;
     let own = directory.path().join("profile");
     let file = profile.unwrap_or(&own);
-    let mut attempts = if piece.waits { ATTEMPTS_MAX } else { 1 };
+    let mut attempts = if benchmark.waits { ATTEMPTS_MAX } else { 1 };
     loop {
         attempts -= 1;
-        match run(piece, file) {
+        match run(benchmark, file) {
             Ok(()) => break,
             Err(error) if attempts == 0 => return Err(error),
             Err(_) => {}
         }
     }
-    let total = total(&std::fs::read_to_string(file)?)
-        .ok_or_else(|| io::Error::other(format!("{}: callgrind counted nothing", piece.name)))?;
-    Ok(Counted { per_call: total / (counted_runs(piece) * piece.calls) })
+    let total = total(&std::fs::read_to_string(file)?).ok_or_else(|| {
+        io::Error::other(format!("{}: callgrind counted nothing", benchmark.name))
+    })?;
+    Ok(Counted { per_call: total / (counted_runs(benchmark) * benchmark.calls) })
 }
 
-fn run(piece: &Piece, file: &Path) -> io::Result<()> {
+fn run(benchmark: &Microbenchmark, file: &Path) -> io::Result<()> {
     let mut command = Command::new("valgrind");
     command
         // Threads take turns: else one that spins would block the thread that it waits for.
@@ -49,7 +50,7 @@ fn run(piece: &Piece, file: &Path) -> io::Result<()> {
         .arg(format!("--toggle-collect={MEASURED}"))
         .arg(format!("--callgrind-out-file={}", file.display()))
         .arg(std::env::current_exe()?)
-        .args(["run", piece.name]);
+        .args(["run", benchmark.name]);
     // The environment is stored on the stack, so a different one would move all that follows it.
     command.env_clear();
     let kept = ["PATH", "TMPDIR"].map(|name| (name, std::env::var_os(name)));
@@ -64,7 +65,7 @@ fn run(piece: &Piece, file: &Path) -> io::Result<()> {
         return Ok(());
     }
     let said = String::from_utf8_lossy(&output.stderr);
-    Err(io::Error::other(format!("{}: {}\n{said}", piece.name, output.status)))
+    Err(io::Error::other(format!("{}: {}\n{said}", benchmark.name, output.status)))
 }
 
 /// Reads the sum of all instructions from a profile.

@@ -1,4 +1,4 @@
-//! Counts all pieces.
+//! Counts all microbenchmarks.
 
 use std::io;
 use std::process::Command;
@@ -8,19 +8,19 @@ use parking_lot::Mutex;
 
 use super::callgrind::count;
 use super::table::Table;
-use crate::pieces::{PIECES, Piece};
+use crate::microbenchmarks::{MICROBENCHMARKS, Microbenchmark};
 
-/// Counts all pieces, or those whose names contain one of these words, on all processors in parallel.
+/// Counts all microbenchmarks, or those whose names contain one of these words, on all processors in parallel.
 pub fn measure(words: &[String]) -> io::Result<Table> {
-    let chosen = |piece: &&Piece| {
-        words.is_empty() || words.iter().any(|word| piece.name.contains(word.as_str()))
+    let chosen = |benchmark: &&Microbenchmark| {
+        words.is_empty() || words.iter().any(|word| benchmark.name.contains(word.as_str()))
     };
-    let pieces: Vec<&Piece> = PIECES.iter().filter(chosen).collect();
+    let benchmarks: Vec<&Microbenchmark> = MICROBENCHMARKS.iter().filter(chosen).collect();
     let (next, rows) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
     let work = || -> io::Result<()> {
-        while let Some(piece) = pieces.get(next.fetch_add(1, Ordering::Relaxed)) {
-            let counted = count(piece, None)?;
-            rows.lock().push((piece.name.to_owned(), counted.per_call));
+        while let Some(benchmark) = benchmarks.get(next.fetch_add(1, Ordering::Relaxed)) {
+            let counted = count(benchmark, None)?;
+            rows.lock().push((benchmark.name.to_owned(), counted.per_call));
         }
         Ok(())
     };
@@ -33,9 +33,11 @@ pub fn measure(words: &[String]) -> io::Result<Table> {
     Ok(Table { made_by: made_by()?, rows: in_order(counted) })
 }
 
-/// Sorts rows into the order of [`PIECES`].
+/// Sorts rows into the order of [`MICROBENCHMARKS`].
 fn in_order(mut rows: Vec<(String, u64)>) -> Vec<(String, u64)> {
-    rows.sort_by_key(|(name, _)| PIECES.iter().position(|piece| piece.name == name));
+    rows.sort_by_key(|(name, _)| {
+        MICROBENCHMARKS.iter().position(|benchmark| benchmark.name == name)
+    });
     rows
 }
 

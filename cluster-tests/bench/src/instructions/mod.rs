@@ -1,9 +1,9 @@
-//! Counts the instructions of each piece with callgrind, and compares them with the table in the repository.
+//! Counts the instructions of each microbenchmark with callgrind, and compares them with the table in the repository.
 //!
 //! On a shared machine, times differ from run to run by more than a careless change costs. Instructions do
-//! not: each piece runs in a process of its own under callgrind, which counts the instructions of its thread
-//! within [`crate::pieces::measured`], after some runs to warm up. Small differences remain: the seeds of
-//! hash maps, and the order of threads where a piece waits. The count does not tell how long an instruction
+//! not: each microbenchmark runs in a process of its own under callgrind, which counts the instructions of its thread
+//! within [`crate::microbenchmarks::measured`], after some runs to warm up. Small differences remain: the seeds of
+//! hash maps, and the order of threads where a microbenchmark waits. The count does not tell how long an instruction
 //! takes: a cache miss, a lock or a system call adds little or nothing to it.
 //!
 //! The figures depend on the compiler, on the profile `counted` (with its debug assertions), and on the

@@ -1,6 +1,6 @@
-//! The runs of a piece under callgrind.
+//! The runs of a microbenchmark under callgrind.
 
-use crate::pieces::{Piece, ReadyPiece, measured};
+use crate::microbenchmarks::{Microbenchmark, Routine, measured};
 
 /// Uncounted runs at the start, in which caches fill and buffers grow.
 const WARM_UP_RUNS: u64 = 20;
@@ -9,16 +9,16 @@ const COUNTED_CALLS: u64 = 400;
 /// Minimum number of counted runs.
 const COUNTED_RUNS: u64 = 50;
 
-/// Returns the number of counted runs of a piece.
+/// Returns the number of counted runs of a microbenchmark.
 #[must_use]
-pub fn counted_runs(piece: &Piece) -> u64 {
-    (COUNTED_CALLS / piece.calls).max(COUNTED_RUNS)
+pub fn counted_runs(benchmark: &Microbenchmark) -> u64 {
+    (COUNTED_CALLS / benchmark.calls).max(COUNTED_RUNS)
 }
 
-/// Runs a piece for callgrind.
-pub fn run(piece: &Piece) -> kvdb::error::Result<()> {
-    let ReadyPiece { mut prepare, mut run } = piece.start()?;
-    for number in 0..WARM_UP_RUNS + counted_runs(piece) {
+/// Runs a microbenchmark for callgrind.
+pub fn run(benchmark: &Microbenchmark) -> kvdb::error::Result<()> {
+    let Routine { mut prepare, mut run } = benchmark.start()?;
+    for number in 0..WARM_UP_RUNS + counted_runs(benchmark) {
         prepare.iter_mut().for_each(|prepare| prepare());
         if number < WARM_UP_RUNS {
             run();

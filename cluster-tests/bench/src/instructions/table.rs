@@ -5,12 +5,12 @@ use std::fmt;
 /// A change of less than a tenth is ignored: chance and the compiler cause as much.
 const TOLERANCE: u64 = 10;
 
-/// Instructions per call of each piece.
+/// Instructions per call of each microbenchmark.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Table {
     /// Versions of the compiler and valgrind, and the kind of the processor.
     pub made_by: String,
-    /// Name and figure of each piece.
+    /// Name and figure of each microbenchmark.
     pub rows: Vec<(String, u64)>,
 }
 
@@ -31,7 +31,7 @@ impl Table {
         Ok(table)
     }
 
-    /// Returns the figure of a piece.
+    /// Returns the figure of a microbenchmark.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<u64> {
         self.rows.iter().find(|(row, _)| row == name).map(|(_, figure)| *figure)
@@ -46,7 +46,7 @@ fn row(line: &str) -> Option<(String, u64)> {
 
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "# Instructions of one call in each piece of its road; README.md says more.")?;
+        writeln!(f, "# Instructions of one call in each microbenchmark; README.md says more.")?;
         writeln!(
             f,
             "# `make bench-check UPDATE=1` writes this, `make bench-check` compares to it."
@@ -56,10 +56,10 @@ impl fmt::Display for Table {
     }
 }
 
-/// A piece in two tables.
+/// A microbenchmark in two tables.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
-    /// Name of the piece.
+    /// Name of the microbenchmark.
     pub name: String,
     /// Its figure in the older table.
     pub before: Option<u64>,
@@ -72,13 +72,13 @@ pub struct Difference {
 pub enum Verdict {
     /// Little or no change.
     Same,
-    /// The piece costs more: a failure.
+    /// The microbenchmark costs more: a failure.
     Rose,
-    /// The piece costs less. The table should be updated, or it would miss the next rise.
+    /// The microbenchmark costs less. The table should be updated, or it would miss the next rise.
     Fell,
-    /// The table lacks the piece: a failure, since no rise would be noticed.
+    /// The table lacks the microbenchmark: a failure, since no rise would be noticed.
     New,
-    /// Only the table has the piece: a failure, since it was no longer counted.
+    /// Only the table has the microbenchmark: a failure, since it was no longer counted.
     Gone,
 }
 
@@ -121,20 +121,20 @@ impl fmt::Display for Difference {
             Verdict::Rose => "ROSE",
             Verdict::Fell => "fell",
             Verdict::New => "NOT IN THE TABLE",
-            Verdict::Gone => "NO SUCH PIECE",
+            Verdict::Gone => "NO SUCH MICROBENCHMARK",
         };
         let (before, now) = (shown(self.before), shown(self.now));
         write!(f, "{:<24}{before:>10}{now:>10}{change:>10}  {word}", self.name)
     }
 }
 
-/// Returns true if no piece costs more, and both tables have the same pieces, at least one.
+/// Returns true if no microbenchmark costs more, and both tables have the same microbenchmarks, at least one.
 #[must_use]
 pub fn passes(differences: &[Difference]) -> bool {
     !differences.is_empty() && !differences.iter().any(|difference| difference.verdict().fails())
 }
 
-/// Compares two tables, piece by piece.
+/// Compares two tables, row by row.
 #[must_use]
 pub fn compare(before: &Table, now: &Table) -> Vec<Difference> {
     let gone = before.rows.iter().filter(|(name, _)| now.get(name).is_none());
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn piece_in_only_one_table_is_a_failure() {
+    fn microbenchmark_in_only_one_table_is_a_failure() {
         let found = verdicts(&[("a", 1), ("old", 2)], &[("new", 3), ("a", 1)]);
         let expected = [("new", Verdict::New), ("a", Verdict::Same), ("old", Verdict::Gone)];
         assert_eq!(found, expected.map(|(name, verdict)| (name.to_owned(), verdict)));
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn one_failed_piece_fails_the_comparison() {
+    fn one_failed_microbenchmark_fails_the_comparison() {
         let before = table(&[("edge_put", 25_000), ("execute_put", 12_000), ("log_append", 2900)]);
         let planted = |name: &str, figure: u64| {
             let mut now = before.clone();
@@ -203,9 +203,9 @@ mod tests {
         assert!(planted("execute_put", 13_200), "a tenth more is allowed");
         assert!(!planted("execute_put", 13_201));
         assert!(planted("execute_put", 6000), "a fall is good news");
-        assert!(!planted("execute_get", 1), "a piece that the table does not have");
+        assert!(!planted("execute_get", 1), "a microbenchmark that the table does not have");
         let without = table(&[("edge_put", 25_000), ("execute_put", 12_000)]);
-        assert!(!passes(&compare(&before, &without)), "a piece that was not counted");
+        assert!(!passes(&compare(&before, &without)), "a microbenchmark that was not counted");
         assert!(!passes(&compare(&Table::default(), &Table::default())), "nothing was counted");
     }
 

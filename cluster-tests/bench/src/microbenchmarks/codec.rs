@@ -8,23 +8,23 @@ use kvdb::kv::Command;
 use kvdb::raft::wire::{AppendEntriesRequest, Body, Entry, LogId, Vote};
 
 use super::fixture::{self, TERM};
-use super::piece::ReadyPiece;
+use super::microbenchmark::Routine;
 
 fn a_put() -> Result<Command> {
     let prev = fixture::command_id(0);
     Ok(fixture::command(1, prev, vec![fixture::write(&fixture::key(17)?, fixture::value())?]))
 }
 
-pub(super) fn encode_command() -> Result<ReadyPiece> {
+pub(super) fn encode_command() -> Result<Routine> {
     let command = a_put()?;
-    Ok(ReadyPiece::new(move || {
+    Ok(Routine::new(move || {
         black_box(encoding::encode(black_box(&command)).expect("it is small"));
     }))
 }
 
-pub(super) fn decode_command() -> Result<ReadyPiece> {
+pub(super) fn decode_command() -> Result<Routine> {
     let bytes = encoding::encode(&a_put()?)?;
-    Ok(ReadyPiece::new(move || {
+    Ok(Routine::new(move || {
         let command: Command = encoding::decode("command", black_box(&bytes)).expect("it is sound");
         black_box(command);
     }))
@@ -44,16 +44,16 @@ fn message() -> Result<AppendEntriesRequest> {
     })
 }
 
-pub(super) fn encode_entries() -> Result<ReadyPiece> {
+pub(super) fn encode_entries() -> Result<Routine> {
     let message = message()?;
-    Ok(ReadyPiece::new(move || {
+    Ok(Routine::new(move || {
         black_box(encoding::encode(black_box(&message)).expect("it is small"));
     }))
 }
 
-pub(super) fn decode_entries() -> Result<ReadyPiece> {
+pub(super) fn decode_entries() -> Result<Routine> {
     let bytes = encoding::encode(&message()?)?;
-    Ok(ReadyPiece::new(move || {
+    Ok(Routine::new(move || {
         let message: AppendEntriesRequest =
             encoding::decode("entries", black_box(&bytes)).expect("it is sound");
         black_box(message);

@@ -11,7 +11,7 @@ use kvdb::kv::{
 };
 
 use super::fixture::{self, BATCH, BUCKET, NOW};
-use super::piece::ReadyPiece;
+use super::microbenchmark::Routine;
 
 /// The jobs of one bucket, which run one on top of the other over the same view of the state.
 struct Turn {
@@ -49,7 +49,7 @@ impl Turn {
     }
 }
 
-pub(super) fn put() -> Result<ReadyPiece> {
+pub(super) fn put() -> Result<Routine> {
     let operation = |number| {
         Ok(Operation::Set {
             key: fixture::key(number * 13)?,
@@ -61,7 +61,7 @@ pub(super) fn put() -> Result<ReadyPiece> {
     };
     let operations: Vec<Operation> = (0..BATCH).map(operation).collect::<Result<_>>()?;
     let mut turn = Turn::new()?;
-    Ok(ReadyPiece::new(move || {
+    Ok(Routine::new(move || {
         let job = |number: usize, txn: &mut Transaction| {
             let operation = operations.get(number).expect("one for each job");
             operation.run(txn, &Credential::NONE, 0).map(drop)
@@ -70,10 +70,10 @@ pub(super) fn put() -> Result<ReadyPiece> {
     }))
 }
 
-pub(super) fn overlay() -> Result<ReadyPiece> {
+pub(super) fn overlay() -> Result<Routine> {
     let keys: Vec<Key> = (0..=BATCH).map(fixture::account).collect::<Result<_>>()?;
     let mut turn = Turn::new()?;
-    Ok(ReadyPiece::new(move || {
+    Ok(Routine::new(move || {
         // Each job reads one key that the job before it wrote, and one that no job wrote.
         let job = |number: usize, txn: &mut Transaction| {
             for key in keys.iter().skip(number).take(2) {
@@ -86,7 +86,7 @@ pub(super) fn overlay() -> Result<ReadyPiece> {
     }))
 }
 
-pub(super) fn read_key() -> Result<ReadyPiece> {
+pub(super) fn read_key() -> Result<Routine> {
     let (disk, name, key) =
         (fixture::disk()?, BucketName::parse(fixture::NAME)?, fixture::key(500)?);
     let read = move || -> Result<()> {
@@ -98,5 +98,5 @@ pub(super) fn read_key() -> Result<ReadyPiece> {
         black_box(txn.get(&key)?.expect("the key is there"));
         Ok(())
     };
-    Ok(ReadyPiece::new(move || read().expect("the disk is sound")))
+    Ok(Routine::new(move || read().expect("the disk is sound")))
 }

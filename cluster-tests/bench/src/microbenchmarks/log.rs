@@ -15,7 +15,7 @@ use kvdb::raft::{LogOptions, LogStore};
 use openraft::storage::RaftLogStorage;
 
 use super::fixture::{self, TERM};
-use super::piece::ReadyPiece;
+use super::microbenchmark::Routine;
 
 /// Small segments, so that purged ones are soon used again.
 const SEGMENT_BYTES: u64 = 1 << 20;
@@ -89,10 +89,10 @@ fn at_once<T>(future: impl Future<Output = T>) -> T {
     }
 }
 
-pub(super) fn append() -> Result<ReadyPiece> {
+pub(super) fn append() -> Result<Routine> {
     let log = Rc::new(RefCell::new(Log::open()?));
     let same = Rc::clone(&log);
-    Ok(ReadyPiece {
+    Ok(Routine {
         prepare: Some(Box::new(move || same.borrow_mut().prepare())),
         run: Box::new(move || log.borrow_mut().append()),
     })

@@ -1,42 +1,42 @@
-//! A piece, and the function that runs it to be measured.
+//! A microbenchmark, and the function that runs it to be measured.
 
 use kvdb::error::Result;
 
-/// One piece.
-pub struct Piece {
+/// One microbenchmark.
+pub struct Microbenchmark {
     /// Its name.
     pub name: &'static str,
     /// Its description.
     pub what: &'static str,
     /// Number of calls in one run.
     pub calls: u64,
-    /// Other threads do a part of the work, and the piece waits for them.
+    /// Other threads do a part of the work, and the microbenchmark waits for them.
     pub waits: bool,
-    pub(super) start: fn() -> Result<ReadyPiece>,
+    pub(super) start: fn() -> Result<Routine>,
 }
 
-/// A piece that is ready to run.
-pub struct ReadyPiece {
+/// A microbenchmark that is ready to run.
+pub struct Routine {
     /// Work before each run that is not measured.
     pub prepare: Option<Box<dyn FnMut()>>,
     /// One run.
     pub run: Box<dyn FnMut()>,
 }
 
-impl ReadyPiece {
+impl Routine {
     pub(super) fn new(run: impl FnMut() + 'static) -> Self {
-        ReadyPiece { prepare: None, run: Box::new(run) }
+        Routine { prepare: None, run: Box::new(run) }
     }
 }
 
-impl Piece {
-    /// Creates what the piece needs.
-    pub fn start(&self) -> Result<ReadyPiece> {
+impl Microbenchmark {
+    /// Creates what the microbenchmark needs.
+    pub fn start(&self) -> Result<Routine> {
         (self.start)()
     }
 }
 
-/// Runs a piece once. callgrind counts the instructions between the entry of this function and its return, so
+/// Runs a microbenchmark once. callgrind counts the instructions between the entry of this function and its return, so
 /// it must not be inlined.
 #[inline(never)]
 pub fn measured(run: &mut dyn FnMut()) {

@@ -6,34 +6,34 @@ use kvdb::error::Result;
 use kvdb::kv::Command;
 
 use super::fixture::{self, apply_all};
-use super::piece::ReadyPiece;
+use super::microbenchmark::Routine;
 
-pub(super) fn put_on_disk() -> Result<ReadyPiece> {
+pub(super) fn put_on_disk() -> Result<Routine> {
     on_disk(fixture::puts()?)
 }
 
-pub(super) fn put_in_memory() -> Result<ReadyPiece> {
+pub(super) fn put_in_memory() -> Result<Routine> {
     in_memory(fixture::puts()?)
 }
 
-pub(super) fn transfer_on_disk() -> Result<ReadyPiece> {
+pub(super) fn transfer_on_disk() -> Result<Routine> {
     on_disk(fixture::transfers()?)
 }
 
-pub(super) fn transfer_in_memory() -> Result<ReadyPiece> {
+pub(super) fn transfer_in_memory() -> Result<Routine> {
     in_memory(fixture::transfers()?)
 }
 
-fn on_disk(commands: Vec<Command>) -> Result<ReadyPiece> {
+fn on_disk(commands: Vec<Command>) -> Result<Routine> {
     let disk = fixture::disk()?;
-    Ok(ReadyPiece::new(move || {
+    Ok(Routine::new(move || {
         let mut batch = disk.state.batch();
         apply_all(&mut batch, black_box(&commands));
         batch.commit().expect("the disk is sound");
     }))
 }
 
-fn in_memory(commands: Vec<Command>) -> Result<ReadyPiece> {
+fn in_memory(commands: Vec<Command>) -> Result<Routine> {
     let mut memory = fixture::memory()?;
-    Ok(ReadyPiece::new(move || apply_all(&mut memory, black_box(&commands))))
+    Ok(Routine::new(move || apply_all(&mut memory, black_box(&commands))))
 }

@@ -10,7 +10,7 @@ use kvdb::kv::{Credential, Overlay, ScriptName, SharedView, Transaction};
 use kvdb::script::{HttpRequest, Limits, ScriptCall, Vm, Watchdog};
 
 use super::fixture::{self, BUCKET, NOW};
-use super::piece::ReadyPiece;
+use super::microbenchmark::Routine;
 
 /// The defaults of a node.
 const LIMITS: Limits = Limits {
@@ -34,19 +34,19 @@ impl Watchdog for Endless {
     }
 }
 
-pub(super) fn counter() -> Result<ReadyPiece> {
+pub(super) fn counter() -> Result<Routine> {
     running("counter", &[("name", "hits")], "")
 }
 
-pub(super) fn transfer() -> Result<ReadyPiece> {
+pub(super) fn transfer() -> Result<Routine> {
     running("transfer", &[("from", "17"), ("to", "42"), ("amount", "5")], "")
 }
 
-pub(super) fn json() -> Result<ReadyPiece> {
+pub(super) fn json() -> Result<Routine> {
     running("json", &[], CART)
 }
 
-fn running(name: &str, vars: &[(&str, &str)], body: &'static str) -> Result<ReadyPiece> {
+fn running(name: &str, vars: &[(&str, &str)], body: &'static str) -> Result<Routine> {
     let vars = vars.iter().chain(&[("remote_addr", "192.0.2.7")]);
     let vars: BTreeMap<_, _> =
         vars.map(|(name, value)| ((*name).into(), value.to_string().into())).collect();
@@ -64,7 +64,7 @@ fn running(name: &str, vars: &[(&str, &str)], body: &'static str) -> Result<Read
     overlay.trim(&fixture::meta(&memory)?);
     let (view, mut vm): (SharedView, _) = (Arc::new(memory), Vm::new(LIMITS)?);
     let watchdog: Rc<dyn Watchdog> = Rc::new(Endless);
-    Ok(ReadyPiece::new(move || {
+    Ok(Routine::new(move || {
         let ahead = std::mem::take(&mut overlay);
         let mut txn = Transaction::new(Arc::clone(&view), BUCKET, ahead, NOW);
         let (prepared, _) =

@@ -2,7 +2,7 @@
 //!
 //! Requests enter where those arrive that another node proxied, which costs a little more than a client's own
 //! request. Only the thread of the request is counted. The work of the executor, Raft and the log, which run
-//! on other threads, is counted by other pieces.
+//! on other threads, is counted by other microbenchmarks.
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
@@ -16,7 +16,7 @@ use kvdb::peer::{ForwardTarget, Forwarded};
 use tokio::runtime::Runtime;
 
 use super::fixture;
-use super::piece::ReadyPiece;
+use super::microbenchmark::Routine;
 
 /// Maximum time for a node to become leader, also under callgrind, which makes it fifty times slower.
 const READY_TIME: Duration = Duration::from_secs(60);
@@ -25,7 +25,7 @@ const READY_LOOK: Duration = Duration::from_millis(10);
 const KEY: &str = "/bench/user/000017";
 
 /// A node with the bucket. Dropping it deletes its directory.
-struct Edge {
+struct HttpLayer {
     target: ForwardTarget,
     /// Runs the calls on the calling thread, whose instructions are counted.
     calls: Runtime,
@@ -34,7 +34,7 @@ struct Edge {
     _directory: tempfile::TempDir,
 }
 
-impl Edge {
+impl HttpLayer {
     fn start() -> Result<Self> {
         let directory = tempfile::tempdir()?;
         let any_port = || Some("127.0.0.1:0".to_owned());
@@ -51,21 +51,21 @@ impl Edge {
         let node = runtime.block_on(Node::start(&config, runtime.handle().clone()))?;
         let calls = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let target = Service::new(node.clone(), &config).forward_target();
-        let edge = Edge { target, calls, node, runtime, _directory: directory };
-        edge.wait_until_ready()?;
-        edge.ask(&request("POST", "/", "id=bench".into()), 201);
-        edge.ask(&request("PUT", KEY, fixture::value()), 200);
+        let layer = HttpLayer { target, calls, node, runtime, _directory: directory };
+        layer.wait_until_ready()?;
+        layer.ask(&request("POST", "/", "id=bench".into()), 201);
+        layer.ask(&request("PUT", KEY, fixture::value()), 200);
         for (name, source) in fixture::SCRIPTS {
             let path = format!("/bench/scripts/{name}");
-            edge.ask(&request("PUT", &path, Bytes::from_static(source.as_bytes())), 200);
+            layer.ask(&request("PUT", &path, Bytes::from_static(source.as_bytes())), 200);
         }
         for account in ["17", "42"] {
             let path = format!("/bench/account/{account}");
-            edge.ask(&request("PUT", &path, Bytes::from_static(b"1000000000")), 200);
+            layer.ask(&request("PUT", &path, Bytes::from_static(b"1000000000")), 200);
         }
         // Moves the keys from memory into a file: the index in memory has a random layout.
-        edge.runtime.block_on(edge.node.group().raft().snapshot())?;
-        Ok(edge)
+        layer.runtime.block_on(layer.node.group().raft().snapshot())?;
+        Ok(layer)
     }
 
     fn wait_until_ready(&self) -> Result<()> {
@@ -82,13 +82,13 @@ impl Edge {
     /// Sends a request and checks the status of the answer.
     fn ask(&self, request: &Forwarded, status: u16) {
         let answer = self.calls.block_on((self.target)(request.clone()));
-        let answer = answer.expect("the edge answers everything");
+        let answer = answer.expect("the HTTP layer answers everything");
         assert_eq!(answer.status(), status, "{:?}", answer.body());
         black_box(answer);
     }
 }
 
-impl Drop for Edge {
+impl Drop for HttpLayer {
     fn drop(&mut self) {
         // The directory is deleted next, so an error does not matter.
         let _ = self.runtime.block_on(self.node.shutdown());
@@ -118,32 +118,32 @@ fn request(method: &str, path_and_query: &str, body: Bytes) -> Forwarded {
     request
 }
 
-fn asking(method: &str, path_and_query: &str, body: Bytes) -> Result<ReadyPiece> {
-    let (edge, request) = (Edge::start()?, request(method, path_and_query, body));
-    Ok(ReadyPiece::new(move || edge.ask(black_box(&request), 200)))
+fn asking(method: &str, path_and_query: &str, body: Bytes) -> Result<Routine> {
+    let (layer, request) = (HttpLayer::start()?, request(method, path_and_query, body));
+    Ok(Routine::new(move || layer.ask(black_box(&request), 200)))
 }
 
-pub(super) fn livez() -> Result<ReadyPiece> {
+pub(super) fn livez() -> Result<Routine> {
     asking("GET", "/livez", Bytes::new())
 }
 
-pub(super) fn stale() -> Result<ReadyPiece> {
+pub(super) fn stale() -> Result<Routine> {
     asking("GET", &format!("{KEY}?consistency=stale"), Bytes::new())
 }
 
-pub(super) fn get() -> Result<ReadyPiece> {
+pub(super) fn get() -> Result<Routine> {
     asking("GET", KEY, Bytes::new())
 }
 
-pub(super) fn put() -> Result<ReadyPiece> {
+pub(super) fn put() -> Result<Routine> {
     asking("PUT", KEY, fixture::value())
 }
 
-pub(super) fn script() -> Result<ReadyPiece> {
+pub(super) fn script() -> Result<Routine> {
     asking("POST", "/bench/scripts/transfer?from=17&to=42&amount=5", Bytes::new())
 }
 
-pub(super) fn lines() -> Result<ReadyPiece> {
+pub(super) fn lines() -> Result<Routine> {
     let value = String::from_utf8_lossy(&fixture::value()).replace('\\', "/").replace('"', "'");
     let line = |number| format!("{{\"set\":\"user/{number:06}\",\"value\":\"{value}\"}}\n");
     asking("POST", "/bench/scripts/", (0..super::BATCH).map(line).collect::<String>().into())

@@ -1,4 +1,4 @@
-//! Test data for the pieces: a bucket with keys, accounts and scripts, and batches of commands for it.
+//! Test data for the microbenchmarks: a bucket with keys, accounts and scripts, and batches of commands for it.
 //!
 //! A command names its predecessor, and applies only if that is the last command of the bucket. The batches
 //! here are rings: the first command names the last one, and the bucket starts with the last one applied. So

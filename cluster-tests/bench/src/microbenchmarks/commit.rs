@@ -1,7 +1,7 @@
 //! Commits commands on three nodes: Raft's work on each, the messages between them, and the outcomes.
 //!
 //! The Raft tasks of all nodes run on the calling thread, so their instructions are counted together. The threads that write
-//! the logs are not. The commands have no effect: other pieces count what it costs to apply them.
+//! the logs are not. The commands have no effect: other microbenchmarks count what it costs to apply them.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 
 use super::fixture;
-use super::piece::ReadyPiece;
+use super::microbenchmark::Routine;
 
 /// Maximum time for a leader to become ready, also under callgrind, which makes it fifty times slower.
 const READY_TIME: Duration = Duration::from_secs(120);
@@ -131,15 +131,15 @@ async fn leader(nodes: &[Node]) -> Result<&Node> {
     Err(Error::NoLeader("the nodes do not get ready".to_owned()))
 }
 
-fn committing(commands: usize) -> Result<ReadyPiece> {
+fn committing(commands: usize) -> Result<Routine> {
     let cluster = Cluster::start()?;
-    Ok(ReadyPiece::new(move || cluster.commit(commands)))
+    Ok(Routine::new(move || cluster.commit(commands)))
 }
 
-pub(super) fn one() -> Result<ReadyPiece> {
+pub(super) fn one() -> Result<Routine> {
     committing(1)
 }
 
-pub(super) fn batch() -> Result<ReadyPiece> {
+pub(super) fn batch() -> Result<Routine> {
     committing(super::BATCH)
 }
