@@ -2,7 +2,7 @@
 # Makes the profile that release builds are optimised with, and prints the flags by which rustc uses it.
 #
 # A build that counts how often its code runs makes three nodes, which get each kind of load for some seconds. The compiler
-# then optimises for what runs often. docs/performance.md has the gain.
+# then optimises for what runs often.
 #
 # The profile is made again when the sources have changed. Without llvm-profdata, which rustup installs, there is none, and
 # the release is built all the same; so it is with PGO=0. make runs this, and sets the environment of a release.

@@ -3,9 +3,9 @@
 use std::io::IsTerminal;
 use std::rc::Rc;
 
-use kvdb::bench::http::{Answer, Connection, HttpClient, Request};
+use kvdb::bench::http::{Connection, HttpClient, Request, Response};
 use kvdb::bench::{Client, Plan, Progress, Report, StreamClient, run, run_streams};
-use kvdb::tls::ClientTls;
+use kvdb_replica::tls::ClientTls;
 
 use crate::clients::etcd_grpc::{Channels, EtcdClient};
 use crate::clients::kvdb_http::{self, KvdbRequests};
@@ -68,7 +68,7 @@ pub fn load_paths(
             request.method = method;
             request.path.extend(paths.get(serial as usize % paths.len()).map(String::as_str));
         };
-        let check = |answer: &Answer<'_>| answer.expect(200);
+        let check = |answer: &Response<'_>| answer.expect(200);
         Ok(HttpClient::new(Connection::new(urls, index, &[]).await?, (next, check)))
     })
 }

@@ -3,7 +3,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use kvdb::bench::http::{Answer, Request, RequestGenerator};
+use kvdb::bench::http::{Request, RequestGenerator, Response};
 
 use super::input::{RandomData, key};
 
@@ -29,7 +29,7 @@ impl RequestGenerator for GatewayPuts {
         request.body.extend_from_slice(put(&key, self.random.value()).as_bytes());
     }
 
-    fn check_answer(&mut self, answer: &Answer<'_>) -> Result<(), String> {
+    fn check_response(&mut self, answer: &Response<'_>) -> Result<(), String> {
         check(answer)
     }
 }
@@ -44,7 +44,7 @@ pub fn put(key: &str, value: &str) -> String {
 ///
 /// # Errors
 /// The answer, if it is another one.
-pub fn check(answer: &Answer<'_>) -> Result<(), String> {
+pub fn check(answer: &Response<'_>) -> Result<(), String> {
     answer.expect(200)?;
     let body = String::from_utf8_lossy(answer.body);
     if body.contains(r#""revision""#) { Ok(()) } else { Err(format!("etcd: {body}")) }

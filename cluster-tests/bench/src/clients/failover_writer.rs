@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use kvdb::bench::Client;
-use kvdb::bench::http::{Answer, Connection, Request, RequestGenerator};
+use kvdb::bench::http::{Connection, Request, RequestGenerator, Response};
 
 /// Maximum duration of one attempt.
 pub const ATTEMPT_MAX: Duration = Duration::from_millis(300);
@@ -39,8 +39,8 @@ impl<R: RequestGenerator> FailoverWriter<R> {
                 empty.insert(Connection::new(&Vec::from_iter(one), 0, &[]).await?)
             }
         };
-        let answer: Answer<'_> = connection.call(&self.request).await?;
-        self.requests.check_answer(&answer)
+        let answer: Response<'_> = connection.call(&self.request).await?;
+        self.requests.check_response(&answer)
     }
 }
 

@@ -3,9 +3,9 @@
 use std::fmt::Write as _;
 
 use kvdb::bench::http::{
-    Answer, Connection, HttpClient, LineClient, LineGenerator, Request, RequestGenerator,
+    Connection, HttpClient, LineClient, LineGenerator, Request, RequestGenerator, Response,
 };
-use kvdb::tls::ClientTls;
+use kvdb_replica::tls::ClientTls;
 
 use super::input::{Operation, RandomData, VALUE_BYTES, account, key, sized_key};
 
@@ -101,7 +101,7 @@ impl RequestGenerator for KvdbRequests {
         request.path.push_str(&path);
     }
 
-    fn check_answer(&mut self, answer: &Answer<'_>) -> Result<(), String> {
+    fn check_response(&mut self, answer: &Response<'_>) -> Result<(), String> {
         answer.expect(200)?;
         let right = match self.operation {
             Operation::Put(_) | Operation::PutSized(..) => true,
@@ -190,7 +190,7 @@ pub fn transaction(sets: impl Iterator<Item = (String, String)>) -> String {
 mod tests {
     use super::*;
 
-    fn asked(operation: Operation) -> Request {
+    fn requested(operation: Operation) -> Request {
         let mut request = Request::default();
         request.clear();
         KvdbRequests::new(operation, RandomData::new(1, 1)).next_request(0, &mut request);
@@ -199,13 +199,16 @@ mod tests {
 
     #[test]
     fn requests_match_the_api_reference() {
-        let put = asked(Operation::Put(1));
+        let put = requested(Operation::Put(1));
         assert_eq!((put.method, put.path.as_str()), ("PUT", "/bench/k000000000000000"));
         assert_eq!(put.body.len(), VALUE_BYTES);
-        assert_eq!(asked(Operation::Get(1)).method, "GET");
-        let transfer = asked(Operation::Transfer(2));
+        assert_eq!(requested(Operation::Get(1)).method, "GET");
+        let transfer = requested(Operation::Transfer(2));
         assert!(transfer.path.starts_with("/bank/scripts/transfer?from=a0000"), "{transfer:?}");
-        assert_eq!(asked(Operation::Count(1)).path, "/bank/scripts/count?counter=c000000000000000");
+        assert_eq!(
+            requested(Operation::Count(1)).path,
+            "/bank/scripts/count?counter=c000000000000000"
+        );
     }
 
     #[test]

@@ -183,7 +183,7 @@ impl StreamClient for PipelinedValkeyClient {
         self.expected.push(self.commands.push_command());
     }
 
-    async fn answers(&mut self, outcomes: &mut Vec<Result<(), String>>) -> Result<(), String> {
+    async fn responses(&mut self, outcomes: &mut Vec<Result<(), String>>) -> Result<(), String> {
         let expected = self.expected.drain(..).collect::<Result<_, _>>()?;
         let result = self.commands.exchange(expected).await;
         if result.is_err() {

@@ -31,7 +31,7 @@ impl Viewers {
     /// Opens a stream for each path at a node, and waits until the first event of each begins.
     pub async fn open(url: &str, paths: impl Iterator<Item = String>) -> Result<Self, String> {
         // Raises the limit.
-        let _files = kvdb::storage::open_files_max();
+        let _files = kvdb_replica::storage::open_files_max();
         let address = url.trim_start_matches("http://");
         let open = |path| connect(address.to_owned(), path, "id: ");
         let mut opened = stream::iter(paths).map(open).buffered(OPENING_MAX);

@@ -31,7 +31,7 @@ impl Watchers {
     /// Opens a watch for each path at a node, and waits for the first event of each.
     pub async fn open(url: &str, paths: impl Iterator<Item = String>) -> Result<Self, String> {
         // Raises the limit.
-        let _files = kvdb::storage::open_files_max();
+        let _files = kvdb_replica::storage::open_files_max();
         let address = url.trim_start_matches("http://");
         let mut watchers = Watchers { readers: JoinSet::new(), received: Arc::default() };
         let (mut opening, mut paths) = (JoinSet::new(), paths.fuse());

@@ -6,7 +6,7 @@
 
 use kvdb::bench::Client;
 use kvdb::bench::Random;
-use kvdb::bench::http::{Answer, Request, RequestGenerator};
+use kvdb::bench::http::{Request, RequestGenerator, Response};
 
 use super::etcd_grpc::EtcdChannel;
 use super::input::RandomData;
@@ -172,7 +172,7 @@ impl RequestGenerator for YcsbRequests {
         request.path.push_str(&path);
     }
 
-    fn check_answer(&mut self, answer: &Answer<'_>) -> Result<(), String> {
+    fn check_response(&mut self, answer: &Response<'_>) -> Result<(), String> {
         answer.expect(200)?;
         match self.length {
             Some(length) if length != answer.body.len() => {

@@ -41,7 +41,7 @@ impl ValkeyServers {
         let replicas = [server(dir, first, Some(port))?, server(dir, second, Some(port))?];
         let address = format!("127.0.0.1:{port}");
         wait_for("Valkey and its replicas", READY, || {
-            match ask(&address, &["INFO", "replication"])? {
+            match request(&address, &["INFO", "replication"])? {
                 Reply::Bulk(Some(text))
                     if String::from_utf8_lossy(&text).matches("state=online").count() == 2 =>
                 {
@@ -54,7 +54,7 @@ impl ValkeyServers {
                 )),
             }
         })?;
-        let script = match ask(&address, &["SCRIPT", "LOAD", TRANSFER])? {
+        let script = match request(&address, &["SCRIPT", "LOAD", TRANSFER])? {
             Reply::Bulk(Some(sha)) => String::from_utf8_lossy(&sha).into_owned(),
             other => return Err(format!("valkey: the script was not loaded: {other:?}")),
         };
@@ -101,11 +101,11 @@ impl ValkeyServers {
 
     /// Runs a load on a new stream with a consumer group, and checks that it leaves no job behind.
     pub fn with_queue<T>(&self, load: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
-        let expect = |words: &[&str], expected: Reply| match ask(&self.address, words)? {
+        let expect = |words: &[&str], expected: Reply| match request(&self.address, words)? {
             reply if reply == expected => Ok(()),
             reply => Err(format!("valkey: {reply:?} in reply to {}", words.join(" "))),
         };
-        ask(&self.address, &["DEL", STREAM])?;
+        request(&self.address, &["DEL", STREAM])?;
         expect(&["XGROUP", "CREATE", STREAM, GROUP, "$", "MKSTREAM"], Reply::Simple("OK".into()))?;
         let result = load()?;
         expect(&["XLEN", STREAM], Reply::Integer(0))?;
@@ -168,7 +168,7 @@ fn connect(address: &str) -> Result<BufReader<TcpStream>, String> {
     Ok(BufReader::new(stream))
 }
 
-fn ask(address: &str, words: &[&str]) -> Result<Reply, String> {
+fn request(address: &str, words: &[&str]) -> Result<Reply, String> {
     let mut stream = connect(address)?;
     let mut output = Vec::new();
     resp::command(&mut output, words);

@@ -2,8 +2,8 @@
 
 use std::hint::black_box;
 
-use kvdb::error::Result;
-use kvdb::kv::Command;
+use kvdb_core::error::Result;
+use kvdb_core::kv::Command;
 
 use super::fixture::{self, apply_all};
 use super::microbenchmark::Routine;

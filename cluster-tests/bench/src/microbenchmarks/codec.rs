@@ -2,10 +2,10 @@
 
 use std::hint::black_box;
 
-use kvdb::encoding;
-use kvdb::error::Result;
-use kvdb::kv::Command;
-use kvdb::raft::wire::{AppendEntriesRequest, Body, Entry, LogId, Vote};
+use kvdb_core::encoding;
+use kvdb_core::error::Result;
+use kvdb_core::kv::Command;
+use kvdb_replica::raft::wire::{AppendEntriesRequest, Body, Entry, LogId, Vote};
 
 use super::fixture::{self, TERM};
 use super::microbenchmark::Routine;

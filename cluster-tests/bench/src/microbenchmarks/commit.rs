@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use cluster_tests::place::free_port;
-use kvdb::config::{Config, Options, OwnId};
-use kvdb::encoding;
-use kvdb::error::{Error, Result};
-use kvdb::kv::CommandId;
-use kvdb::node::Node;
-use kvdb::raft::{Proposal, ProposalOutcome, Proposer};
+use kvdb_core::encoding;
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::CommandId;
+use kvdb_node::config::{Config, Options, OwnId};
+use kvdb_node::node::Node;
+use kvdb_replica::raft::{Proposal, ProposalOutcome, Proposer};
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 

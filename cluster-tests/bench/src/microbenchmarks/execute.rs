@@ -3,9 +3,9 @@
 use std::hint::black_box;
 use std::sync::Arc;
 
-use kvdb::encoding;
-use kvdb::error::Result;
-use kvdb::kv::{
+use kvdb_core::encoding;
+use kvdb_core::error::Result;
+use kvdb_core::kv::{
     BucketMeta, BucketName, Condition, Credential, Finished, Key, Lifetime, Operation, Overlay,
     Permission, SharedView, Transaction, grant, store, transaction,
 };

@@ -5,14 +5,14 @@
 //! a batch can be applied any number of times.
 
 use bytes::Bytes;
-use kvdb::encoding;
-use kvdb::error::Result;
-use kvdb::kv::memory::MemoryStore;
-use kvdb::kv::{
+use kvdb_core::encoding;
+use kvdb_core::error::Result;
+use kvdb_core::kv::memory::MemoryStore;
+use kvdb_core::kv::{
     BucketId, BucketMeta, BucketName, Command, CommandId, DIRECTORY, Effect, Key, Outcome,
     PolicyPatch, Record, Replaced, Row, Script, ScriptMode, ScriptName, Store, Write, apply, store,
 };
-use kvdb::storage::{DataDir, State, Tuning};
+use kvdb_replica::storage::{DataDir, State, Tuning};
 
 pub(super) const BATCH: usize = 64;
 pub(super) const BUCKET: BucketId = BucketId(7);

@@ -8,11 +8,11 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use kvdb::config::{Config, Options};
-use kvdb::error::{Error, Result};
-use kvdb::http::Service;
-use kvdb::node::Node;
-use kvdb::peer::{ForwardTarget, Forwarded};
+use kvdb_core::error::{Error, Result};
+use kvdb_http::Service;
+use kvdb_node::config::{Config, Options};
+use kvdb_node::node::Node;
+use kvdb_replica::peer::{ForwardTarget, Forwarded};
 use tokio::runtime::Runtime;
 
 use super::fixture;
@@ -53,15 +53,15 @@ impl HttpLayer {
         let target = Service::new(node.clone(), &config).forward_target();
         let layer = HttpLayer { target, calls, node, runtime, _directory: directory };
         layer.wait_until_ready()?;
-        layer.ask(&request("POST", "/", "id=bench".into()), 201);
-        layer.ask(&request("PUT", KEY, fixture::value()), 200);
+        layer.request(&request("POST", "/", "id=bench".into()), 201);
+        layer.request(&request("PUT", KEY, fixture::value()), 200);
         for (name, source) in fixture::SCRIPTS {
             let path = format!("/bench/scripts/{name}");
-            layer.ask(&request("PUT", &path, Bytes::from_static(source.as_bytes())), 200);
+            layer.request(&request("PUT", &path, Bytes::from_static(source.as_bytes())), 200);
         }
         for account in ["17", "42"] {
             let path = format!("/bench/account/{account}");
-            layer.ask(&request("PUT", &path, Bytes::from_static(b"1000000000")), 200);
+            layer.request(&request("PUT", &path, Bytes::from_static(b"1000000000")), 200);
         }
         // Moves the keys from memory into a file: the index in memory has a random layout.
         layer.runtime.block_on(layer.node.group().raft().snapshot())?;
@@ -80,7 +80,7 @@ impl HttpLayer {
     }
 
     /// Sends a request and checks the status of the answer.
-    fn ask(&self, request: &Forwarded, status: u16) {
+    fn request(&self, request: &Forwarded, status: u16) {
         let answer = self.calls.block_on((self.target)(request.clone()));
         let answer = answer.expect("the HTTP layer answers everything");
         assert_eq!(answer.status(), status, "{:?}", answer.body());
@@ -118,33 +118,33 @@ fn request(method: &str, path_and_query: &str, body: Bytes) -> Forwarded {
     request
 }
 
-fn asking(method: &str, path_and_query: &str, body: Bytes) -> Result<Routine> {
+fn requesting(method: &str, path_and_query: &str, body: Bytes) -> Result<Routine> {
     let (layer, request) = (HttpLayer::start()?, request(method, path_and_query, body));
-    Ok(Routine::new(move || layer.ask(black_box(&request), 200)))
+    Ok(Routine::new(move || layer.request(black_box(&request), 200)))
 }
 
 pub(super) fn livez() -> Result<Routine> {
-    asking("GET", "/livez", Bytes::new())
+    requesting("GET", "/livez", Bytes::new())
 }
 
 pub(super) fn stale() -> Result<Routine> {
-    asking("GET", &format!("{KEY}?consistency=stale"), Bytes::new())
+    requesting("GET", &format!("{KEY}?consistency=stale"), Bytes::new())
 }
 
 pub(super) fn get() -> Result<Routine> {
-    asking("GET", KEY, Bytes::new())
+    requesting("GET", KEY, Bytes::new())
 }
 
 pub(super) fn put() -> Result<Routine> {
-    asking("PUT", KEY, fixture::value())
+    requesting("PUT", KEY, fixture::value())
 }
 
 pub(super) fn script() -> Result<Routine> {
-    asking("POST", "/bench/scripts/transfer?from=17&to=42&amount=5", Bytes::new())
+    requesting("POST", "/bench/scripts/transfer?from=17&to=42&amount=5", Bytes::new())
 }
 
 pub(super) fn lines() -> Result<Routine> {
     let value = String::from_utf8_lossy(&fixture::value()).replace('\\', "/").replace('"', "'");
     let line = |number| format!("{{\"set\":\"user/{number:06}\",\"value\":\"{value}\"}}\n");
-    asking("POST", "/bench/scripts/", (0..super::BATCH).map(line).collect::<String>().into())
+    requesting("POST", "/bench/scripts/", (0..super::BATCH).map(line).collect::<String>().into())
 }

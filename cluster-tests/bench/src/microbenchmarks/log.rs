@@ -8,10 +8,10 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use kvdb::encoding;
-use kvdb::error::Result;
-use kvdb::raft::types::{Entry, EntryPayload, IOFlushed, Payload, log_id};
-use kvdb::raft::{LogOptions, LogStore};
+use kvdb_core::encoding;
+use kvdb_core::error::Result;
+use kvdb_replica::raft::types::{Entry, EntryPayload, IOFlushed, Payload, log_id};
+use kvdb_replica::raft::{LogOptions, LogStore};
 use openraft::storage::RaftLogStorage;
 
 use super::fixture::{self, TERM};

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use kvdb::error::Result;
-use kvdb::executor::prepare;
-use kvdb::kv::{Credential, Overlay, ScriptName, SharedView, Transaction};
-use kvdb::script::{HttpRequest, Limits, ScriptCall, Vm, Watchdog};
+use kvdb_core::error::Result;
+use kvdb_core::kv::{Credential, Overlay, ScriptName, SharedView, Transaction};
+use kvdb_engine::eval::prepare;
+use kvdb_engine::script::{HttpRequest, Limits, ScriptCall, Vm, Watchdog};
 
 use super::fixture::{self, BUCKET, NOW};
 use super::microbenchmark::Routine;

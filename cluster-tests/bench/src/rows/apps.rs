@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use cluster_tests::launch::Launch;
 use cluster_tests::wait::holds;
-use kvdb::bench::http::{Answer, Connection, HttpClient, Request, RequestGenerator};
+use kvdb::bench::http::{Connection, HttpClient, Request, RequestGenerator, Response};
 use kvdb::bench::{Plan, Report};
 use serde_json::{Value, json};
 
@@ -49,7 +49,7 @@ impl RequestGenerator for AppRequests {
         request.path.push_str(&path);
     }
 
-    fn check_answer(&mut self, answer: &Answer<'_>) -> Result<(), String> {
+    fn check_response(&mut self, answer: &Response<'_>) -> Result<(), String> {
         answer.expect(200)?;
         let is_right =
             if self.is_transfer { answer.body == b"1" } else { answer.body.len() == VALUE_BYTES };

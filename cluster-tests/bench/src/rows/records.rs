@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cluster_tests::cluster::CliOutput;
 use cluster_tests::wait::holds;
-use kvdb::bench::http::{Answer, Connection, HttpClient, Request, RequestGenerator};
+use kvdb::bench::http::{Connection, HttpClient, Request, RequestGenerator, Response};
 use serde_json::{Value, json};
 
 use crate::clients::RandomData;
@@ -41,7 +41,7 @@ impl<F: Fn(&mut RandomData, &mut Request)> RequestGenerator for Requests<F> {
         (self.make)(&mut self.random, request);
     }
 
-    fn check_answer(&mut self, answer: &Answer<'_>) -> Result<(), String> {
+    fn check_response(&mut self, answer: &Response<'_>) -> Result<(), String> {
         answer.expect(200)?;
         let count = match answer.header("server-timing") {
             Some(timing) if timing.contains(r#"cache;desc="hit""#) => &self.cache.hits,

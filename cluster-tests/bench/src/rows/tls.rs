@@ -2,7 +2,7 @@
 
 use cluster_tests::launch::Launch;
 use cluster_tests::tls::Certificates;
-use kvdb::tls::{ClientFiles, ClientTls};
+use kvdb_replica::tls::{ClientFiles, ClientTls};
 
 use super::row::Measured;
 use crate::clients::Operation;

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use kvdb::bench::http::{Answer, Request, RequestGenerator};
+use kvdb::bench::http::{Request, RequestGenerator, Response};
 
 use crate::clients::RandomData;
 
@@ -55,7 +55,7 @@ impl RequestGenerator for Requests<'_> {
         request.body.extend_from_slice(body.as_bytes());
     }
 
-    fn check_answer(&mut self, answer: &Answer<'_>) -> Result<(), String> {
+    fn check_response(&mut self, answer: &Response<'_>) -> Result<(), String> {
         answer.expect(200)?;
         if answer.header("idempotency-replayed").is_some() {
             return Err("a new idempotency key was replayed".to_owned());
