@@ -79,6 +79,7 @@ const TEXT_ENDS: &[&str] = &[
     ".sh",
     ".toml",
     ".md",
+    ".mk",
     ".yaml",
     ".yml",
     ".session",

@@ -1,0 +1,102 @@
+# The checks beyond the daily ones.
+
+# --- Check
+
+# One pass over the product. `make clippy` also covers tests, tools, the benchmark and the planted bugs.
+.PHONY: quick-clippy quick-test
+quick-clippy: setup
+	@cargo clippy $(WORKSPACE) --bin kvdb -- -D warnings
+
+quick-test: setup-nextest setup-tests
+	@$(NEXTEST) --tests --profile quick
+
+.PHONY: build-tests
+build-tests: build setup-nextest
+	@compgen -G '$(CARGO_TARGET_DIR)/$(PROFILE)/deps/cluster-*' >/dev/null || echo 'building the tests once: about 3 minutes on 2 cores' >&2
+	@cargo nextest run --locked --workspace --cargo-profile $(PROFILE) $(UNOPTIMIZED) --tests --no-run
+
+.PHONY: check-full
+check-full: ## Run CI and the nightly checks: the whole outside suites, more campaigns, rustdoc, and the harness's own tests
+	@.ci/run test-nightly nightly-campaigns docs
+
+.PHONY: release-check
+release-check: ## Run every check, with fresh seeds or SEED=n; three to four hours, as root
+	@seed=$(or $(SEED),$$((SRANDOM % 1000000))); KVDB_NO_SKIPS=1 .ci/steps.sh release-check advisories check-full \
+		test-releases release-campaigns test-full bench-check \
+		"fuzz SEED=$$seed" "operations SEED=$$seed SEEDS=40" "faults FAILPOINTS=1 SEED=$$seed" \
+		"jepsen FAILPOINTS=1 MINUTES=5 SEED=$$seed" "jepsen PROGRESS=1 SEED=$$seed" "mutants SEED=$$seed" package-test test-shipped
+
+.PHONY: test-extra
+test-extra: build setup-nextest setup-released setup-clients ## Run the tests that CI adds: time limits, the upgrade from the latest release, samples of the outside suites
+	@$(NEXTEST) --tests --profile ci $(T)
+
+.PHONY: test-nightly
+test-nightly: build setup-nextest setup-released setup-clients setup-generated ## Run the tests that check-full adds; T=console selects by name
+	@$(NEXTEST) --lib --test cluster --test end --profile nightly $(T)
+
+.PHONY: test-releases
+test-releases: build setup-nextest setup-all-released setup-clients ## Test upgrades from the releases before the latest
+	@$(NEXTEST) --tests --profile releases $(T)
+
+.PHONY: test-full
+test-full: build setup-nextest setup-all-released setup-clients ## Run the long tests at their full size; other targets run them smaller
+	@KVDB_TEST_FULL=1 .ci/nextest.sh --workspace --cargo-profile $(PROFILE) --test cluster --profile full $(T)
+
+# Other targets test a build with assertions. The shipped one has other optimizations and a static RocksDB.
+.PHONY: test-shipped
+test-shipped: release build setup-nextest setup-tests setup-lab ## Run the HTTP contract and a short fault campaign on the binary of `make release`
+	@KVDB_BIN=$(CARGO_TARGET_DIR)/release/kvdb $(NEXTEST) --test cluster -E 'test(/^(edge|commands|scripts|released)::/)'
+	@KVDB_BIN=$(CARGO_TARGET_DIR)/release/kvdb $(SHORT) --reports $(REPORTS)-shipped --histories 3
+
+.PHONY: lint
+lint: setup-lint ## Lint and type-check shell, Python and JavaScript files, and the workflows
+	@.ci/lint.sh
+	@.ci/lint/test.sh
+
+.PHONY: fmt
+fmt:
+	@cargo fmt --all --check
+
+.PHONY: clippy
+clippy: setup ## Run clippy on all Rust code; a warning is an error
+	@# With the planted bugs: only their stubs are left out, which `make quick` and every build compile.
+	@cargo clippy $(WORKSPACE) --all-targets --features kvdb/mutants -- -D warnings
+
+.PHONY: docs
+docs: setup
+	@RUSTDOCFLAGS='-D warnings' cargo doc $(WORKSPACE) --no-deps --document-private-items
+
+.PHONY: deny
+deny: setup-deny
+	@cargo deny --locked check --hide-inclusion-graph bans licenses sources
+
+.PHONY: advisories
+advisories: setup-deny
+	@cargo deny --locked check advisories
+
+.PHONY: tidy
+tidy: ## Check the architecture: imports between modules, lengths of files, links
+	@cargo test --locked --quiet --profile $(PROFILE) --package tidy --test tidy
+
+# For the workflows: their image has a minimal Rust, and their checkout belongs to another user.
+.PHONY: setup-runner
+setup-runner:
+	@rustup component add clippy rustfmt
+	@git config --global --add safe.directory '$(CURDIR)'
+
+.PHONY: setup-released setup-all-released
+setup-released: binary
+	@.ci/setup/released.sh tests $(RELEASE)
+
+setup-all-released: binary
+	@.ci/setup/released.sh tests $(RELEASES)
+
+.PHONY: smoke
+smoke: $(RUN_BUILD)
+	@KVDB_BIN=$(RUN_BIN) $(CLUSTER) smoke
+
+.PHONY: package-test
+package-test: setup-package setup-deploy ## Test the packages, the image and the manifests of deploy/; as root. K=kubernetes selects, RELEASE=0.2
+	@# Packages run on a bare system, so both binaries need the static RocksDB.
+	@$(MAKE) --no-print-directory setup-released ROCKSDB=source KVDB_RELEASES=$(KVDB_RELEASES)/static
+	@KVDB_RELEASED=$(KVDB_RELEASES)/static/kvdb-$(RELEASE) deploy/test/run.sh $(KVDB_BIN) $(if $(K),-k $(K))

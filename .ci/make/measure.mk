@@ -1,0 +1,56 @@
+# Benchmarks.
+
+# --- Measure
+
+# Measures the release build, unless the command line names a PROFILE.
+BENCH_PROFILE := $(if $(filter command,$(origin PROFILE)),$(PROFILE),release)
+BENCH := $(ISOLATED) $(CARGO_TARGET_DIR)/$(BENCH_PROFILE)/bench
+KVDB_RELEASED_FAST ?= $(KVDB_RELEASES)/kvdb-$(LATEST_RELEASE)-optimised$(if $(filter 0,$(PGO)),-without-pgo)
+
+.PHONY: build-bench
+build-bench: setup setup-release
+	@$(call profile_flags,$(BENCH_PROFILE)) $(RELEASE_CARGO) build --locked --workspace --bin kvdb --bin bench --profile $(BENCH_PROFILE)
+
+.PHONY: bench
+bench: $(if $(LIST),setup,setup setup-bench build-bench) ## Compare KVdb with other databases, about 100 minutes; QUICK=1: minutes, ROWS=a,b LIST=1 ROUNDS=n SECONDS=n PGO=0 RESUME=1
+ifdef LIST
+	@cargo build $(WORKSPACE) --bin bench
+	@$(CARGO_TARGET_DIR)/$(PROFILE)/bench rows
+else
+	@$(if $(or $(findstring released,$(ROWS)),$(if $(ROWS),,all)),$(RELEASE_ENV) .ci/setup/released.sh bench $(LATEST_RELEASE) $(KVDB_RELEASED_FAST))
+	@# make forwards signals to the process that it started: `exec` makes that the benchmark, not a shell.
+	@exec env KVDB_BIN=$(CARGO_TARGET_DIR)/$(BENCH_PROFILE)/kvdb KVDB_RELEASED=$(KVDB_RELEASED_FAST) $(BENCH) run $(if $(QUICK),--quick) \
+		$(if $(RESUME),--resume) $(call comma_flag,ROWS,rows) $(call comma_flag,ROUNDS,rounds) $(call comma_flag,SECONDS,seconds)
+endif
+
+.PHONY: soak
+soak: build-bench ## Check that throughput, latency, memory and disk do not drift under load, 30 minutes; MINUTES=n PGO=0
+	@exec env KVDB_BIN=$(CARGO_TARGET_DIR)/$(BENCH_PROFILE)/kvdb $(BENCH) soak $(call comma_flag,MINUTES,minutes)
+
+.PHONY: scale
+scale: setup setup-release ## Replace a node, back up, scrub and restore with much data; as root. GIB=6 MEMORY=1024 (MiB per node, 0: no limit)
+	@$(RELEASE_CARGO) build --locked --workspace --bin kvdb --bin scale --profile $(BENCH_PROFILE)
+	@exec env KVDB_BIN=$(CARGO_TARGET_DIR)/$(BENCH_PROFILE)/kvdb $(ISOLATED) $(CARGO_TARGET_DIR)/$(BENCH_PROFILE)/scale \
+		$(call comma_flag,GIB,gib) $(call comma_flag,MEMORY,memory-mib)
+
+OPTIMIZED := $(CARGO_TARGET_DIR)/optimized/test-release
+INSTRUCTIONS := $(OPTIMIZED)/instructions
+PAIRED := $(ISOLATED) python3 cluster-tests/bench/paired.py $(OPTIMIZED)/kvdb
+
+.PHONY: bench-loop
+bench-loop: setup ## Compare CPU time by thread and allocations with a baseline; SAVE=1 makes this build the baseline, BASE=path LOADS=a,b ROUNDS=n SECONDS=n
+	@.ci/optimized.sh --bin kvdb
+	@if [ -n '$(SAVE)' ] || [ ! -e $(OPTIMIZED)/baseline ]; then cp $(OPTIMIZED)/kvdb $(OPTIMIZED)/baseline; echo 'saved this build as the default baseline'; fi
+	@$(PAIRED) --baseline $(or $(BASE),$(OPTIMIZED)/baseline) $(call comma_flag,LOADS,loads) $(call comma_flag,ROUNDS,rounds) $(call comma_flag,SECONDS,seconds)
+
+.PHONY: bench-check
+bench-check: setup setup-valgrind ## Check that calls need no more instructions and allocations than before; P=script UPDATE=1 SHOW=script_transfer
+	@.ci/optimized.sh --bin kvdb --bin instructions
+ifdef SHOW
+	@mkdir -p .kvdb
+	@$(INSTRUCTIONS) profile $(SHOW) .kvdb/profile
+	@callgrind_annotate --auto=no --inclusive=$(if $(INCLUSIVE),yes,no) .kvdb/profile
+else
+	@$(INSTRUCTIONS) $(if $(UPDATE),baseline,check $(P))
+	@$(if $(P),,$(PAIRED) --check)
+endif
