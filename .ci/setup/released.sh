@@ -6,7 +6,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-declare -A commits=([0.1]=e8344d4 [0.2]=76e9548 [0.3]=2d5523e [0.4]=b68d382 [0.5]=789a9eb)
+folders=cluster-tests/tests/released
 work=${KVDB_CACHE:?run this through make}/released-build
 
 say() { printf 'setup: %s\n' "$*" >&2; }
@@ -17,8 +17,9 @@ tables() { awk -v wanted="$1" '/^\[/ { is_profile = /^\[profile\./ } is_profile 
 
 # usage: build VERSION PROFILE FILE MINUTES
 build() (
-    version=$1 profile=$2 file=$3 minutes=$4 commit=${commits[$1]:-}
-    [ -n "$commit" ] || die "there is no release $version: choose one of ${!commits[*]}"
+    version=$1 profile=$2 file=$3 minutes=$4 options=()
+    [ -f "$folders/$version/commit" ] || die "there is no release $version in $folders"
+    commit=$(<"$folders/$version/commit")
     mkdir -p "$KVDB_CACHE" "$(dirname "$file")"
     exec 9>"$work.lock"
     flock 9
@@ -35,6 +36,8 @@ build() (
         # With today's settings, cargo reuses each dependency whose version and features are unchanged.
         { git show "$commit:Cargo.toml" | tables 0; tables 1 <Cargo.toml; } >"$work/Cargo.toml"
         cp -r .cargo "$work/"
+        # Up to 0.6 this package is the whole server, which today's profile would leave unoptimized.
+        options=(--config "profile.$profile.package.kvdb.opt-level=1")
     fi
     # The result goes elsewhere, so that it does not replace the current binary.
     export CARGO_BUILD_BUILD_DIR=$CARGO_TARGET_DIR CARGO_TARGET_DIR=$work/target CARGO_INCREMENTAL=0
@@ -42,7 +45,7 @@ build() (
     # This is the release's own script. Up to 0.5 it has only this path, and later releases have a link there.
     [ "$profile" != release ] || flags=$(deploy/profile.sh)
     [ -z "${flags:-}" ] || export RUSTFLAGS=$flags
-    cargo build --locked --workspace --bin kvdb --profile "$profile"
+    cargo build --locked --workspace --bin kvdb --profile "$profile" "${options[@]}"
     cp "target/$profile/kvdb" "$file.tmp"
     mv "$file.tmp" "$file"
     rm -rf "$work"

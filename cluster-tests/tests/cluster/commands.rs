@@ -1,33 +1,27 @@
 //! The command line against a real node: `commands.md` has the commands and what they print.
 
 use std::os::unix::fs::symlink;
+use std::path::Path;
 
+use cluster_tests::cluster::Cluster;
 use cluster_tests::launch::{ADMIN_KEY, Launch};
 use cluster_tests::scenario::Scenario;
 use cluster_tests::transcript::Transcript;
 use cluster_tests::{process, tools};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn commands_print_what_the_transcript_shows() {
-    run("commands", "released/0.2", 50).await;
-}
+/// The address that stands for a second cluster in a transcript.
+const SECOND_CLUSTER: &str = "localhost:7421";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn commands_of_0_3_print_what_the_transcript_shows() {
-    if tools::has("openssl") {
-        run("commands-0.3", "released/0.3", 20).await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn commands_of_0_4_print_what_the_transcript_shows() {
-    run("commands-0.4", "released/0.4", 10).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unreleased_commands_print_what_the_transcript_shows() {
-    if crate::released::path("../unreleased", "commands.md").exists() {
-        run("commands-unreleased", "unreleased", 0).await;
+async fn commands_print_what_the_transcripts_show() {
+    // `released/behaviour.rs` runs the first transcript, which needs three nodes.
+    for file in crate::released::folders("commands.md").into_iter().skip(1) {
+        if std::fs::read_to_string(&file).unwrap().contains("openssl") && !tools::has("openssl") {
+            continue;
+        }
+        let scenario = Scenario::begin("commands");
+        let cluster = Launch::of(1).start(&scenario).await;
+        run_transcript(&scenario, &cluster, &file).await;
     }
 }
 
@@ -57,20 +51,28 @@ fn no_command_shows_the_grouped_help_also_with_a_url_in_the_environment() {
     assert_eq!(output.status.code(), Some(2));
 }
 
-async fn run(name: &'static str, folder: &str, fewest: usize) {
-    let scenario = Scenario::begin(name);
-    scenario.phase("start a node");
-    let cluster = Launch::of(1).start(&scenario).await;
-    let path = Scenario::checkout().join("cluster-tests/tests").join(folder).join("commands.md");
-    let transcript = Transcript::of_document(&std::fs::read_to_string(path).unwrap());
-    assert!(transcript.steps.len() > fewest, "{} commands", transcript.steps.len());
-    scenario.phase("run the commands");
-    let dir = scenario.dir().join("commands");
-    std::fs::create_dir(&dir).expect("a directory can be made");
+/// Runs the commands of a document against node 1, in the scenario's directory.
+pub(crate) async fn run_transcript(scenario: &Scenario, cluster: &Cluster, file: &Path) {
+    scenario.phase(&file.display().to_string());
+    let (text, dir) = (std::fs::read_to_string(file).unwrap(), scenario.dir());
+    let transcript = Transcript::of_document(&text);
+    assert_eq!(
+        transcript.steps.len(),
+        text.matches("\n$ ").count(),
+        "a command is outside a block"
+    );
     symlink(process::binary(), dir.join("kvdb")).expect("a link can be made");
     symlink(env!("CARGO_BIN_EXE_terminal"), dir.join("tty")).expect("a link can be made");
-    let address = cluster.url(1).trim_start_matches("http://").to_owned();
-    let here = [("localhost:7411", address), ("the-admin-key", ADMIN_KEY.to_owned())];
-    let failures = transcript.run(&dir, &here);
+    let address = |cluster: &Cluster| cluster.url(1).trim_start_matches("http://").to_owned();
+    let mut here =
+        vec![("localhost:7411", address(cluster)), ("the-admin-key", ADMIN_KEY.to_owned())];
+    let launch = Launch::of(1).flag("--trusted-proxies", "127.0.0.0/8");
+    let mut second =
+        text.contains(SECOND_CLUSTER).then(|| Cluster::launch(&launch, dir.join("second")));
+    if let Some(second) = &mut second {
+        second.ready().await;
+        here.push((SECOND_CLUSTER, address(second)));
+    }
+    let failures = transcript.run(dir, &here);
     assert!(failures.is_empty(), "\n{}", failures.join("\n\n"));
 }

@@ -16,90 +16,45 @@ use super::PATIENCE;
 use super::wire::{
     FORMAT, Peer, append, bytes, command, frame, number, numbers, sign, value, write,
 };
+use crate::released::{Release, earlier, latest};
 
 /// The table of keys.
 const KEYS: u64 = 0;
 /// More commands than a new node has executed.
 const COMMANDS_MAX: u64 = 100;
 
-/// The limits of what a release can read.
-struct Release {
-    name: &'static str,
-    /// The cluster version that its peers must state. Nodes of 0.1 state none.
-    version: Option<&'static str>,
-    /// The first number that it has for no effect of a command.
-    unknown_effect: u64,
-    /// The first number that it has for no table.
-    unknown_table: u64,
-    /// The first format of `IDENTITY` that it cannot read.
-    unknown_identity: u8,
-    /// An option that it does not have.
-    unknown_option: &'static str,
-}
-
-const RELEASE_0_1: Release = Release {
-    name: "0.1",
-    version: None,
-    unknown_effect: 4,
-    unknown_table: 10,
-    unknown_identity: 4,
-    unknown_option: "other-cluster-secret",
-};
-const RELEASE_0_4: Release = Release {
-    name: "0.4",
-    version: Some("4"),
-    unknown_effect: 4,
-    unknown_table: 22,
-    unknown_identity: 5,
-    unknown_option: "future-option",
-};
-const RELEASE_0_5: Release = Release {
-    name: "0.5",
-    version: Some("5"),
-    unknown_effect: 6,
-    unknown_table: 23,
-    unknown_identity: 5,
-    unknown_option: "future-option",
-};
-
-impl Release {
-    /// Returns a peer that a node of this release accepts.
-    async fn meet(&self, cluster: &Cluster) -> Peer {
-        let peer = Peer::meet(cluster).await;
-        match self.version {
-            Some(version) => peer.saying_more(version),
-            None => peer,
-        }
-    }
+/// Returns a peer that a node of the release accepts. Nodes of 0.1 state no version.
+async fn meet(old: &Release, cluster: &Cluster) -> Peer {
+    let peer = Peer::meet(cluster).await;
+    if old.cluster_version == 1 { peer } else { peer.saying_more(&old.cluster_version.to_string()) }
 }
 
 /// Starts a node of the released version that knows the cluster secret.
 async fn start(scenario: &Scenario, released: &Path) -> Cluster {
+    scenario.say(&format!("the node runs {}", released.display()));
     let launch = Launch::of(1).binary(released).flag("--cluster-secret", CLUSTER_SECRET);
     launch.start(scenario).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unknown_headers_are_ignored_and_unknown_messages_refused_by_0_1() {
-    unknown_messages(&RELEASE_0_1).await;
+async fn unknown_messages_are_rejected_by_the_latest_release_ci() {
+    unknown_messages(latest()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unknown_headers_are_ignored_and_unknown_messages_refused_by_0_4() {
-    unknown_messages(&RELEASE_0_4).await;
+async fn unknown_messages_are_rejected_by_earlier_releases() {
+    for old in earlier() {
+        unknown_messages(old).await;
+    }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unknown_headers_are_ignored_and_unknown_messages_refused_by_0_5() {
-    unknown_messages(&RELEASE_0_5).await;
-}
-
+/// Unknown headers are ignored, so they can be added without a new cluster version.
 async fn unknown_messages(old: &Release) {
-    let Some(released) = release(old.name) else { return };
+    let Some(released) = release(&old.name) else { return };
     let scenario = Scenario::begin("unknown-messages");
     scenario.phase("a node of the released version");
     let cluster = start(&scenario, &released).await;
-    let peer = old.meet(&cluster).await;
+    let peer = meet(old, &cluster).await;
     let (hello, nothing) = ("/peer/hello", || value(FORMAT, &[]));
 
     scenario.phase("more words, headers and signatures than it knows");
@@ -133,23 +88,20 @@ async fn unknown_messages(old: &Release) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_unknown_entry_is_acknowledged_and_stops_a_node_of_0_1() {
-    unknown_entries(&RELEASE_0_1).await;
+async fn an_unknown_entry_stops_a_node_of_the_latest_release_ci() {
+    unknown_entries(latest()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_unknown_entry_is_acknowledged_and_stops_a_node_of_0_4() {
-    unknown_entries(&RELEASE_0_4).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_unknown_entry_is_acknowledged_and_stops_a_node_of_0_5() {
-    unknown_entries(&RELEASE_0_5).await;
+async fn an_unknown_entry_stops_nodes_of_earlier_releases() {
+    for old in earlier() {
+        unknown_entries(old).await;
+    }
 }
 
 /// The node never starts again, so nothing unknown may be proposed before every member has a binary that knows it.
 async fn unknown_entries(old: &Release) {
-    let Some(released) = release(old.name) else { return };
+    let Some(released) = release(&old.name) else { return };
     let scenario = Scenario::begin("unknown-entries");
     for (name, effect) in [
         ("effect", number(old.unknown_effect)),
@@ -157,7 +109,7 @@ async fn unknown_entries(old: &Release) {
     ] {
         scenario.phase(&format!("an entry with an unknown {name}"));
         let mut cluster = start(&scenario, &released).await;
-        let peer = old.meet(&cluster).await;
+        let peer = meet(old, &cluster).await;
         let last = last_entry(&cluster).await;
         let entry = command(0, (0, 0), &effect);
         let appended = append(last, std::slice::from_ref(&entry), 0);
@@ -174,28 +126,25 @@ async fn unknown_entries(old: &Release) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_row_with_a_new_layout_is_stored_and_cannot_be_read_by_0_1() {
-    unknown_layout(&RELEASE_0_1).await;
+async fn a_new_layout_is_stored_but_not_read_by_the_latest_release_ci() {
+    unknown_layout(latest()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_row_with_a_new_layout_is_stored_and_cannot_be_read_by_0_4() {
-    unknown_layout(&RELEASE_0_4).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_row_with_a_new_layout_is_stored_and_cannot_be_read_by_0_5() {
-    unknown_layout(&RELEASE_0_5).await;
+async fn a_new_layout_is_stored_but_not_read_by_earlier_releases() {
+    for old in earlier() {
+        unknown_layout(old).await;
+    }
 }
 
 /// So a row keeps its layout until the cluster's version is raised.
 async fn unknown_layout(old: &Release) {
-    let Some(released) = release(old.name) else { return };
+    let Some(released) = release(&old.name) else { return };
     let scenario = Scenario::begin("unknown-layout");
     scenario.phase("a key whose row has another format");
     let cluster = start(&scenario, &released).await;
     cluster.create_bucket(1, "b", "").await;
-    let peer = old.meet(&cluster).await;
+    let peer = meet(old, &cluster).await;
     let last = last_entry(&cluster).await;
     let effect = write(KEYS, b"k", &value(FORMAT + 1, &[]));
     // One of them follows the command that created the bucket. The others change nothing.
@@ -216,23 +165,20 @@ async fn last_entry(cluster: &Cluster) -> (u64, u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn newer_files_are_refused_by_name_in_0_1() {
-    newer_files(&RELEASE_0_1).await;
+async fn newer_files_are_rejected_by_the_latest_release_ci() {
+    newer_files(latest()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn newer_files_are_refused_by_name_in_0_4() {
-    newer_files(&RELEASE_0_4).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn newer_files_are_refused_by_name_in_0_5() {
-    newer_files(&RELEASE_0_5).await;
+async fn newer_files_are_rejected_by_earlier_releases() {
+    for old in earlier() {
+        newer_files(old).await;
+    }
 }
 
 /// So a directory of a newer cluster is safe from an older binary.
 async fn newer_files(old: &Release) {
-    let Some(released) = release(old.name) else { return };
+    let Some(released) = release(&old.name) else { return };
     let scenario = Scenario::begin("unknown-files");
     scenario.phase("a node of the released version, stopped");
     let mut cluster = start(&scenario, &released).await;
@@ -258,9 +204,9 @@ async fn newer_files(old: &Release) {
 
     scenario.phase("a configuration file with an unknown entry");
     let config = scenario.dir().join("kvdb.toml");
-    fs::write(&config, format!("{} = \"new\"\n", old.unknown_option)).unwrap();
+    fs::write(&config, "future-option = \"new\"\n").unwrap();
     cluster.process(1).set_flag("--config", &config.display().to_string());
-    refuses(&mut cluster, old.unknown_option).await;
+    refuses(&mut cluster, "future-option").await;
     fs::write(&config, "").unwrap();
     cluster.restart(1);
     cluster.ready().await;

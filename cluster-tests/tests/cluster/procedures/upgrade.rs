@@ -15,68 +15,53 @@ use cluster_tests::wait::{self, holds};
 use cluster_tests::watcher::Watcher;
 
 use super::{PATIENCE, Trial, calls};
+use crate::released::{Release, earlier, latest};
 
-/// The newest cluster version.
-const VERSION: u64 = 6;
+/// The cluster version that adds strict buckets.
+const STRICT: u64 = 6;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rolling_upgrade_from_0_1() {
-    rolling_upgrade("0.1", 1, "IDENTITY: format 4").await;
+async fn rolling_upgrade_from_the_latest_release_timed() {
+    rolling_upgrade(latest()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rolling_upgrade_from_0_2() {
-    rolling_upgrade("0.2", 2, "install a newer one").await;
+async fn rolling_upgrades_from_earlier_releases() {
+    for old in earlier() {
+        rolling_upgrade(old).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rolling_upgrade_from_0_3() {
-    rolling_upgrade("0.3", 3, "install a newer one").await;
+async fn snapshots_pass_to_and_from_the_latest_release_ci() {
+    snapshots_pass(latest()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rolling_upgrade_from_0_4() {
-    rolling_upgrade("0.4", 4, "install a newer one").await;
+async fn snapshots_pass_to_and_from_earlier_releases() {
+    for old in earlier() {
+        snapshots_pass(old).await;
+    }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rolling_upgrade_from_0_5() {
-    rolling_upgrade("0.5", 5, "install a newer one").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn snapshots_pass_to_and_from_0_1() {
-    snapshots_pass("0.1").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn snapshots_pass_to_and_from_0_2() {
-    snapshots_pass("0.2").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn snapshots_pass_to_and_from_0_3() {
-    snapshots_pass("0.3").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn snapshots_pass_to_and_from_0_4() {
-    snapshots_pass("0.4").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn snapshots_pass_to_and_from_0_5() {
-    snapshots_pass("0.5").await;
+/// The newest cluster version of today's binary, which is that of a cluster that it founds.
+async fn newest_version() -> u64 {
+    let scenario = Scenario::begin("newest-version");
+    let cluster = Launch::of(1).start(&scenario).await;
+    cluster.admin("GET", 1, "/-/cluster/version", "").await.json()["version"].as_u64().unwrap()
 }
 
 /// Upgrades a cluster under load, downgrades it, and upgrades it again.
 ///
-/// `version` is the release's cluster version. If there is a newer one, the release rejects the data with `refusal` after the
-/// raise. Otherwise the raise changes nothing, and the release must still work.
-async fn rolling_upgrade(name: &str, version: u64, refusal: &str) {
-    let Some(released) = release(name) else { return };
+/// If today's binary has a newer cluster version, the release rejects the data after the raise. Otherwise the raise changes
+/// nothing, and the release must still work.
+async fn rolling_upgrade(from: &Release) {
+    let Some(released) = release(&from.name) else { return };
+    let (version, newest) = (from.cluster_version, newest_version().await);
+    assert!(version <= newest, "release {} knows version {version}", from.name);
     let present = process::binary();
     let mut trial = Trial::begin("upgrade", Launch::of(3).binary(&released)).await;
+    trial.scenario.say(&format!("the nodes run release {}", from.name));
     trial.cluster.create_bucket(1, "watched", "").await;
     trial.cluster.create_bucket(1, "owned", "secret_key=owner").await;
     let script = "kvdb.set('k' .. kvdb.var.n, kvdb.var.n) kvdb.print(kvdb.get('k' .. kvdb.var.n))";
@@ -93,15 +78,15 @@ async fn rolling_upgrade(name: &str, version: u64, refusal: &str) {
     step(&mut trial, "upgrade again, the leader last", others, &present, &mut writes).await;
     let before = trial.cluster.cli(others[0], &["cluster", "version"]);
     assert!(before.stdout.contains(&format!("works by version {version}")), "{before:?}");
-    if version < VERSION {
-        refuse_to_raise(&mut trial.cluster, *old).await;
+    if version < newest {
+        refuse_to_raise(&mut trial.cluster, *old, version).await;
     }
     step(&mut trial, "the last one", &[*old], &present, &mut writes).await;
 
     trial.scenario.phase("raise the cluster's version");
     let raised = trial.cluster.cli(others[0], &["cluster", "version", "--raise"]);
     assert!(
-        raised.success && raised.stdout.contains(&format!("works by version {VERSION}")),
+        raised.success && raised.stdout.contains(&format!("works by version {newest}")),
         "{}",
         raised.stderr
     );
@@ -112,10 +97,11 @@ async fn rolling_upgrade(name: &str, version: u64, refusal: &str) {
     cluster.stop(*old).await;
     cluster.process(*old).run_binary(&released);
     cluster.restart(*old);
-    if version < VERSION {
+    if version < newest {
         let exit = cluster.process(*old).exited(PATIENCE).await;
         let log = cluster.log_tail(*old);
-        assert!(!exit.success() && log.contains(refusal), "{log}");
+        let reason = if version == 1 { "IDENTITY: format 4" } else { "install a newer one" };
+        assert!(!exit.success() && log.contains(reason), "{log}");
         cluster.process(*old).run_binary(&present);
         cluster.restart(*old);
     }
@@ -160,13 +146,13 @@ async fn call_every_way(cluster: &Cluster, node: u64, serial: u64) -> u64 {
 }
 
 /// While one node has the released binary, the version is not raised; the refusal names the node.
-async fn refuse_to_raise(cluster: &mut Cluster, old: u64) {
+async fn refuse_to_raise(cluster: &mut Cluster, old: u64, version: u64) {
     for id in cluster.ids() {
         let raised = cluster.cli(id, &["cluster", "version", "--raise"]);
         let is_0_1_itself = id == old && raised.stderr.contains("this node runs version 0.1");
         let named = is_0_1_itself || raised.stderr.contains(&format!("node {old} "));
         assert!(!raised.success && named, "{}{}", raised.stdout, raised.stderr);
-        if id != old {
+        if id != old && version < STRICT {
             let form = ("content-type", "application/x-www-form-urlencoded");
             cluster
                 .http
@@ -179,10 +165,10 @@ async fn refuse_to_raise(cluster: &mut Cluster, old: u64) {
     }
 }
 
-async fn snapshots_pass(name: &str) {
-    let Some(released) = release(name) else { return };
+async fn snapshots_pass(other: &Release) {
+    let Some(released) = release(&other.name) else { return };
     let scenario = Scenario::begin("mixed-snapshots");
-    scenario.phase("three nodes of the released version that keep hardly any log");
+    scenario.phase(&format!("three nodes of {} that keep hardly any log", other.name));
     let launch = Launch::of(3).snapshot_entries(500).keep_entries(10).binary(&released);
     let mut cluster = launch.start(&scenario).await;
     let old = cluster.leader().await;
@@ -216,7 +202,7 @@ async fn snapshots_pass(name: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_version_waits_for_every_member_to_leave_0_1() {
+async fn the_version_waits_for_every_member_to_leave_0_1_releases() {
     let Some(released) = release("0.1") else { return };
     let present = process::binary();
     let scenario = Scenario::begin("raise");
@@ -262,7 +248,7 @@ async fn the_version_waits_for_every_member_to_leave_0_1() {
         }
     });
     let (versions, ()) = tokio::join!(raise, creations);
-    assert_eq!(versions.json()["version"], VERSION);
+    assert_eq!(versions.json()["version"], newest_version().await);
     cluster.ready().await;
     cluster.agree().await;
 
@@ -275,7 +261,7 @@ async fn the_version_waits_for_every_member_to_leave_0_1() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn apps_wait_for_the_raise_from_0_2() {
+async fn apps_wait_for_the_raise_from_0_2_releases() {
     let Some(released) = release("0.2") else { return };
     let scenario = Scenario::begin("apps-gate");
     let mut cluster = Launch::of(3).binary(&released).start(&scenario).await;
@@ -325,7 +311,7 @@ async fn apps_wait_for_the_raise_from_0_2() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_0_3_cannot_read_waits_for_the_raise() {
+async fn what_0_3_cannot_read_waits_for_the_raise_releases() {
     let Some(released) = release("0.3") else { return };
     let scenario = Scenario::begin("secrets-gate");
     let mut cluster = Launch::of(1).binary(&released).start(&scenario).await;
@@ -366,7 +352,7 @@ async fn what_0_3_cannot_read_waits_for_the_raise() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn named_tokens_rotations_and_causes_of_jobs_wait_for_the_raise_from_0_3() {
+async fn named_tokens_rotations_and_causes_of_jobs_wait_for_the_raise_from_0_3_releases() {
     let Some(released) = release("0.3") else { return };
     let scenario = Scenario::begin("teams-gate");
     let mut cluster = Launch::of(1).binary(&released).start(&scenario).await;
@@ -400,7 +386,7 @@ async fn named_tokens_rotations_and_causes_of_jobs_wait_for_the_raise_from_0_3()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_verdict_covers_the_disk_and_the_clock_of_a_node_of_0_3() {
+async fn the_verdict_covers_the_disk_and_the_clock_of_a_node_of_0_3_releases() {
     let Some(released) = release("0.3") else { return };
     let scenario = Scenario::begin("mixed-verdict");
     let mut lab = Lab::new(Isolation::Plain("only clocks".to_owned()), scenario.dir()).unwrap();
@@ -436,7 +422,7 @@ async fn the_verdict_covers_the_disk_and_the_clock_of_a_node_of_0_3() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn indexes_wait_for_the_raise_and_then_cover_the_records_of_0_3() {
+async fn indexes_wait_for_the_raise_and_then_cover_the_records_of_0_3_releases() {
     let Some(released) = release("0.3") else { return };
     let scenario = Scenario::begin("index-gate");
     let mut cluster = Launch::of(1).binary(&released).start(&scenario).await;

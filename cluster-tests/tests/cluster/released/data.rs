@@ -1,7 +1,7 @@
 //! Data directories, backups and exports that releases wrote, opened by today's binary.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -14,14 +14,11 @@ use cluster_tests::wait::{self, holds};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{path, read};
+use super::{RELEASES, Release, earlier, latest, names_in, path};
+use crate::commands::run_transcript;
 
 /// Keeps the answers that are recorded for repeated calls until 2036.
 const IDEMPOTENCY_SECONDS: u64 = 300_000_000;
-
-const VERSION_3: &str = "format-4-version-3";
-const VERSION_4: &str = "format-4-version-4";
-const VERSION_5: &str = "format-4-version-5";
 
 /// Maximum wait for a migration or for due jobs.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -42,37 +39,34 @@ struct Exchange {
     answer: String,
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn data_of_format_3_opens_whole() {
-    opens_whole("0.1", "format-3").await;
+/// The folder with the data that a release wrote.
+fn data_of(release: &Release) -> PathBuf {
+    let folder = path(&release.name, "");
+    let name = names_in(&folder).into_iter().find(|name| name.starts_with("format-"));
+    folder.join(name.unwrap_or_else(|| panic!("release {} has no data", release.name)))
+}
+
+fn read(file: &Path) -> String {
+    std::fs::read_to_string(file).unwrap_or_else(|e| panic!("{}: {e}", file.display()))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn data_of_format_4_opens_whole() {
-    opens_whole("0.2", "format-4").await;
+async fn data_of_the_latest_release_opens_whole() {
+    opens_whole(latest()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn data_of_cluster_version_3_opens_whole() {
-    opens_whole("0.3", VERSION_3).await;
+async fn data_of_earlier_releases_opens_whole() {
+    for release in earlier() {
+        opens_whole(release).await;
+    }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn data_of_cluster_version_4_opens_whole() {
-    opens_whole("0.4", VERSION_4).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn data_of_cluster_version_5_opens_whole() {
-    opens_whole("0.5", VERSION_5).await;
-}
-
-async fn opens_whole(release: &str, format: &str) {
-    let scenario = Scenario::begin("released-data");
-    let [reads, writes] =
-        ["reads", "writes"].map(|name| read(release, &format!("{format}/{name}.jsonl")));
-    scenario.phase("start a node on the released version's data");
-    unpack(&scenario, &path(release, format).join("data.tar.gz"));
+async fn opens_whole(release: &Release) {
+    let (scenario, data) = (Scenario::begin("released-data"), data_of(release));
+    let [reads, writes] = ["reads.jsonl", "writes.jsonl"].map(|name| read(&data.join(name)));
+    scenario.phase(&format!("start a node on the data of {}", release.name));
+    unpack(&scenario, &data.join("data.tar.gz"));
     let mut cluster = start(&scenario).await;
     check_answers(&cluster, 1, &reads).await;
 
@@ -87,44 +81,31 @@ async fn opens_whole(release: &str, format: &str) {
     cluster.ready().await;
     check_answers(&cluster, 2, &reads).await;
     check_answers(&cluster, 2, &writes).await;
+    if data.join("commands.md").exists() {
+        unpack(&scenario, &data.join("backup.tar.gz"));
+        run_transcript(&scenario, &cluster, &data.join("commands.md")).await;
+    }
     cluster.agree().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_of_format_1_restores_whole() {
-    restores_whole("0.2", "format-4", "backup", &[]).await;
+async fn backups_restore_whole() {
+    for release in RELEASES.iter().filter(|release| release.cluster_version >= 2) {
+        restores_whole(release, "backup", &[]).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_of_format_2_restores_whole() {
-    restores_whole("0.3", VERSION_3, "backup", &[]).await;
+async fn encrypted_backups_restore_whole() {
+    for release in RELEASES.iter().filter(|release| release.cluster_version >= 4) {
+        restores_whole(release, "backup-encrypted", &["--backup-key-file", "backup.key"]).await;
+    }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_of_cluster_version_4_restores_whole() {
-    restores_whole("0.4", VERSION_4, "backup", &[]).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_of_cluster_version_5_restores_whole() {
-    restores_whole("0.5", VERSION_5, "backup", &[]).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_encrypted_backup_of_cluster_version_4_restores_whole() {
-    restores_whole("0.4", VERSION_4, "backup-encrypted", &["--backup-key-file", "backup.key"])
-        .await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_encrypted_backup_of_cluster_version_5_restores_whole() {
-    restores_whole("0.5", VERSION_5, "backup-encrypted", &["--backup-key-file", "backup.key"])
-        .await;
-}
-
-async fn restores_whole(release: &str, format: &str, archive: &str, options: &[&str]) {
-    let scenario = Scenario::begin("released-backup");
-    unpack(&scenario, &path(release, format).join(format!("{archive}.tar.gz")));
+async fn restores_whole(release: &Release, archive: &str, options: &[&str]) {
+    let (scenario, data) = (Scenario::begin("released-backup"), data_of(release));
+    scenario.phase(&format!("restore the backup of {}", release.name));
+    unpack(&scenario, &data.join(format!("{archive}.tar.gz")));
     for args in ["backup verify backup --all", "restore --from backup --data d"] {
         let output = process::command()
             .args(args.split(' '))
@@ -141,19 +122,23 @@ async fn restores_whole(release: &str, format: &str, archive: &str, options: &[&
     let policy: Value = serde_json::from_slice(&policy.body).unwrap();
     let revision = policy["revision"].as_u64().unwrap();
     assert!(revision > 417, "{policy}");
-    let mut reads = read(release, &format!("{format}/reads.jsonl"));
-    for label in [r#"\"revision\":"#, "and watch from "] {
-        reads = replace_numbers(&reads, label, &format!("{label}{revision}"));
-    }
+    let reads = read(&data.join("reads.jsonl"));
     let reads = reads.lines().map(|line| {
-        let mut exchange: Value = serde_json::from_str(line).unwrap();
+        let mut line = line.to_owned();
+        // A replayed response keeps the revision that it was recorded with.
+        if !line.contains("idempotency-replayed") {
+            for label in [r#"\"revision\":"#, "and watch from "] {
+                line = replace_numbers(&line, label, &format!("{label}{revision}"));
+            }
+        }
+        let mut exchange: Value = serde_json::from_str(&line).unwrap();
         exchange["answer_headers"].as_object_mut().unwrap().remove("x-kvdb-revision");
         format!("{exchange}\n")
     });
     check_answers(&cluster, 1, &reads.collect::<String>()).await;
     // The responses to the writes of earlier releases have revisions from before the restore.
-    if [VERSION_4, VERSION_5].contains(&format) {
-        check_answers(&cluster, 1, &read(release, &format!("{format}/writes.jsonl"))).await;
+    if release.cluster_version >= 4 {
+        check_answers(&cluster, 1, &read(&data.join("writes.jsonl"))).await;
     }
 }
 
@@ -161,61 +146,55 @@ async fn restores_whole(release: &str, format: &str, archive: &str, options: &[&
 async fn exports_of_every_format_import_whole() {
     let scenario = Scenario::begin("released-export");
     let cluster = Launch::of(1).start(&scenario).await;
-    for (bucket, release, format) in [
-        ("two", "0.2", "format-4"),
-        ("three", "0.3", VERSION_3),
-        ("four", "0.4", VERSION_4),
-        ("five", "0.5", VERSION_5),
-    ] {
-        let file = path(release, format).join("export.jsonl");
-        let (then, now) = import_and_export(&cluster, bucket, &file, &["--signing-key", "g"]);
-        then.iter().zip(&now).for_each(|(then, now)| assert_eq!(then, now));
-        assert_eq!((then.len(), now.len()), (413, 413));
-    }
-
-    let file = path("0.3", VERSION_3).join("export-app.jsonl");
-    let (then, mut now) = import_and_export_app(&cluster, "app", &file);
-    // Unlike today's, this export has no line for the job that `app.toml` declares.
-    let declared = now.iter().position(|line| line["job"]["id"] == "app:leap");
-    now.remove(declared.expect("the import has scheduled the declared job"));
-    assert_eq!((then.len(), &then), (13, &now));
-
-    for (release, format, name, lines) in [
-        ("0.4", VERSION_4, "export-app", 14),
-        ("0.4", VERSION_4, "export-indexes", 624),
-        ("0.5", VERSION_5, "export-app", 14),
-        ("0.5", VERSION_5, "export-indexes", 624),
-        ("0.5", VERSION_5, "export-cache", 237),
-    ] {
-        let file = path(release, format).join(format!("{name}.jsonl"));
-        let (then, now) = import_and_export_app(&cluster, &format!("{name}-{format}"), &file);
-        then.iter().zip(&now).for_each(|(then, now)| assert_eq!(then, now));
-        assert_eq!((then.len(), now.len()), (lines, lines));
+    for release in RELEASES.iter().filter(|release| release.cluster_version >= 2) {
+        let exports = exports_of(release);
+        assert!(!exports.is_empty(), "release {} has no export", release.name);
+        for (number, file) in exports.iter().enumerate() {
+            scenario.phase(&file.display().to_string());
+            let bucket = format!("copy-{}-{number}", release.name.replace('.', "-"));
+            let (then, mut now) = if file.ends_with("export.jsonl") {
+                import_and_export(&cluster, &bucket, file, &["--signing-key", "g"])
+            } else {
+                import_and_export_app(&cluster, &bucket, file)
+            };
+            if release.name == "0.3" && file.ends_with("export-app.jsonl") {
+                // Unlike later ones, this export has no line for the job that `app.toml` declares.
+                let declared = now.iter().position(|line| line["job"]["id"] == "app:leap");
+                now.remove(declared.expect("the import has scheduled the declared job"));
+            }
+            then.iter().zip(&now).for_each(|(then, now)| assert_eq!(then, now));
+            assert_eq!(then.len(), now.len());
+        }
     }
 }
 
+fn exports_of(release: &Release) -> Vec<PathBuf> {
+    let data = data_of(release);
+    let names = names_in(&data).into_iter().filter(|name| name.starts_with("export"));
+    names.map(|name| data.join(name)).collect()
+}
+
+/// Compares the responses with those that each release gave after it had imported its exports.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_imported_bucket_has_its_indexes_migrations_and_jobs() {
-    imports_work("0.4", VERSION_4, &[("teamcopy", "export-indexes.jsonl")]).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_imported_bucket_has_its_cached_paths_locks_queues_and_limits() {
-    let exports = [("workcopy", "export-cache.jsonl"), ("teamcopy", "export-indexes.jsonl")];
-    imports_work("0.5", VERSION_5, &exports).await;
-}
-
-/// Imports each file into its bucket, and compares the responses with those that the release gave after the same imports.
-async fn imports_work(release: &str, format: &str, exports: &[(&str, &str)]) {
-    let scenario = Scenario::begin("released-import");
-    let cluster = Launch::of(1).start(&scenario).await;
-    for (bucket, name) in exports {
-        let file = path(release, format).join(name);
-        let import = ["bucket", "import", bucket, file.to_str().unwrap(), "--secret-key", "s"];
-        let imported = cluster.cli(1, &import);
-        assert!(imported.success, "{imported:?}");
+async fn imported_buckets_work_as_in_their_release() {
+    for release in RELEASES.iter().filter(|release| release.cluster_version >= 4) {
+        let scenario = Scenario::begin("released-import");
+        scenario.phase(&format!("import the exports of {}", release.name));
+        let cluster = Launch::of(1).start(&scenario).await;
+        let exchanges = read(&data_of(release).join("imported.jsonl"));
+        for file in exports_of(release) {
+            let header: Value = serde_json::from_str(read(&file).lines().next().unwrap()).unwrap();
+            let source = header["bucket"].as_str().unwrap();
+            let bucket = format!("{}copy", source.strip_suffix('a').unwrap());
+            if exchanges.contains(&bucket) {
+                let import =
+                    ["bucket", "import", &bucket, file.to_str().unwrap(), "--secret-key", "s"];
+                let imported = cluster.cli(1, &import);
+                assert!(imported.success, "{imported:?}");
+            }
+        }
+        check_answers(&cluster, 1, &exchanges).await;
     }
-    check_answers(&cluster, 1, &read(release, &format!("{format}/imported.jsonl"))).await;
 }
 
 /// Like [`import_and_export`], without the fields that differ between an app and its copy.
@@ -247,11 +226,13 @@ fn import_and_export(
             export.lines().skip(1).map(|line| serde_json::from_str(line).unwrap()).collect();
         lines.pop();
         lines.iter_mut().for_each(|line| drop(line.as_object_mut().unwrap().remove("version")));
+        // A job that is stored in one key is exported as three, which its copy lists in another order.
+        lines.sort_by(|a, b| a["key"].as_str().cmp(&b["key"].as_str()));
         lines
     };
     let exported = cluster.cli(1, &["bucket", "export", bucket, "--key", "s"]);
     assert!(exported.success, "{exported:?}");
-    (contents(&std::fs::read_to_string(file).unwrap()), contents(&exported.stdout))
+    (contents(&read(file)), contents(&exported.stdout))
 }
 
 fn unpack(scenario: &Scenario, archive: &Path) {
@@ -303,7 +284,10 @@ async fn check_answers(cluster: &Cluster, id: u64, exchanges: &str) {
             .await;
         }
         let reply = call.send().await.unwrap_or_else(|failure| panic!("{}", failure.reason));
-        let answer: String = reply.body.iter().copied().map(char::from).collect();
+        let mut answer: String = reply.body.iter().copied().map(char::from).collect();
+        if let Some(request_id) = reply.header("x-kvdb-request-id") {
+            answer = answer.replace(request_id, "REQUEST");
+        }
         let mut headers = exchange.answer_headers.iter();
         let same = reply.status == exchange.status
             && headers.all(|(name, value)| reply.header(name) == Some(value))

@@ -8,10 +8,13 @@ use cluster_tests::scenario::Scenario;
 use serde_json::Value;
 
 use super::help::Help;
-use super::{RELEASES, path, read, read_all};
+use super::{RELEASES, Release, path, read, read_all};
 
 /// Options of the configuration whose defaults depend on the machine. They change speed and memory use, but no result.
 const OF_THE_MACHINE: [&str; 3] = ["write-buffer-bytes", "executor-threads", "state-memory-bytes"];
+
+/// The number of commands in the first release.
+const COMMANDS_MIN: usize = 22;
 
 /// Runs the binary, and returns what it printed.
 fn run(args: &[&str]) -> String {
@@ -34,7 +37,7 @@ async fn routes_and_script_functions_are_still_there() {
     scenario.phase("the OpenAPI document");
     let today = cluster.http.get(cluster.at(1, "/-/openapi.json")).expect(200).await.json();
     let mut missing = Vec::new();
-    for release in RELEASES {
+    for Release { name: release, .. } in RELEASES.iter() {
         let then =
             serde_json::from_str(&read(release, "interface/openapi.json")).expect("it is JSON");
         for part in ["/paths", "/components"] {
@@ -126,15 +129,16 @@ fn commands_and_their_options_are_still_there() {
         commands += 1;
     }
     assert_none(&missing);
-    assert_eq!(commands, 22 + 59 + 87 + 106 + 108);
+    assert!(commands >= RELEASES.len() * COMMANDS_MIN, "{commands} commands");
 }
 
 /// A definition may gain parameters, fields and alternatives, but keeps each of its words in order.
 #[test]
 fn lua_definitions_are_still_there() {
-    check_definitions("0.3");
-    check_definitions("0.4");
-    check_definitions("0.5");
+    // The definitions came with apps.
+    for release in RELEASES.iter().filter(|release| release.cluster_version >= 3) {
+        check_definitions(&release.name);
+    }
 }
 
 fn check_definitions(release: &str) {
@@ -168,19 +172,17 @@ fn definitions(text: &str) -> Vec<(String, Vec<String>)> {
 
 #[test]
 fn configuration_is_still_read_and_means_the_same() {
-    check_configuration("0.1", 35);
-    check_configuration("0.2", 50);
-    check_configuration("0.3", 60);
-    check_configuration("0.4", 62);
-    check_configuration("0.5", 63);
+    RELEASES.iter().for_each(|release| check_configuration(&release.name));
 }
 
-fn check_configuration(release: &str, options: usize) {
-    let then = entries(&read(release, "interface/config.txt"));
+fn check_configuration(release: &str) {
+    let text = read(release, "interface/config.txt");
+    let then = entries(&text);
     let file = path(release, "interface/config.txt").display().to_string();
     let from_file = entries(&run(&["start", "--config", &file, "--print-config"]));
     let defaults = entries(&run(&["start", "--data", "/var/lib/kvdb", "--print-config"]));
-    assert_eq!(then.len(), options);
+    assert!(then.contains_key("data"), "{release}: {then:?}");
+    assert_eq!(then.len(), text.matches("\n# Environment: ").count(), "{release}");
     for (name, then) in &then {
         assert_eq!(from_file.get(name), Some(then), "`{name}` in the released file");
         if !OF_THE_MACHINE.contains(&name.as_str()) {

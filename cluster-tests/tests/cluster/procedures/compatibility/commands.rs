@@ -6,9 +6,11 @@ use std::process::Command;
 
 use cluster_tests::cluster::{CliOutput, Cluster};
 use cluster_tests::launch::{ADMIN_KEY, Launch};
-use cluster_tests::process::{binary, released_binary};
+use cluster_tests::process::binary;
 use cluster_tests::scenario::Scenario;
-use cluster_tests::tools::{release, skip};
+use cluster_tests::tools::release;
+
+use crate::released::{Release, earlier, latest};
 
 /// Commands, each with a part of its output.
 const DAILY: &[(&str, &str)] = &[
@@ -51,7 +53,7 @@ impl Shell {
         let scenario = Scenario::begin("old-commands");
         let cluster = Launch::of(1).binary(released).start(&scenario).await;
         let shell = Shell { cluster, released: released.to_owned(), scenario };
-        shell.ok("bucket create --id shop --secret-key s --signing-key g");
+        shell.ok("bucket create --id shop --secret-key s --write-key w --signing-key g");
         shell.ok("set shop apples 3");
         shell
     }
@@ -122,7 +124,7 @@ async fn check_jobs(cluster: &Cluster, bucket: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn those_of_0_4_work() {
+async fn those_of_0_4_work_releases() {
     let Some(released) = release("0.4") else { return };
     let mut shell = Shell::start(&released).await;
     shell.upgrade().await;
@@ -130,7 +132,7 @@ async fn those_of_0_4_work() {
     // The entries of this index depend on rules that 0.4 lacks, so only a later command can import it.
     shell.ok("index create shop words words(name) --prefix u:");
     fs::write(shell.scenario.dir().join("export"), shell.ok("bucket export shop")).unwrap();
-    for (number, later) in [binary()].into_iter().chain(released_binary()).enumerate() {
+    for (number, later) in [binary()].into_iter().chain(release(&latest().name)).enumerate() {
         shell.released = later;
         shell.ok(&format!("bucket import copy{number} export --secret-key s"));
         shell.ok(&format!(r#"set copy{number} u:2 {{"name":42}}"#));
@@ -142,10 +144,20 @@ async fn those_of_0_4_work() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn those_of_the_latest_release_work() {
-    let Some(released) = released_binary() else {
-        return skip("the latest release is not installed (make setup-released)");
-    };
+async fn all_work_in_the_latest_release_ci() {
+    commands_work(latest()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_work_in_earlier_releases() {
+    // Queues, locks and moves came with cluster version 5.
+    for old in earlier().iter().filter(|old| old.cluster_version >= 5) {
+        commands_work(old).await;
+    }
+}
+
+async fn commands_work(old: &Release) {
+    let Some(released) = release(&old.name) else { return };
     let mut shell = Shell::start(&released).await;
     queue(&shell.cluster, "shop", "push?attempts=1", "dead").await;
     queue(&shell.cluster, "shop", "push", "before").await;

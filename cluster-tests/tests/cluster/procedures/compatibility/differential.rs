@@ -3,24 +3,23 @@
 use std::path::Path;
 use std::process::Command;
 
-use cluster_tests::process::{binary, released_binary};
+use cluster_tests::process::binary;
 use cluster_tests::scenario::Scenario;
-use cluster_tests::tools::{release, skip, tool};
+use cluster_tests::tools::{release, tool};
+
+use crate::released::latest;
 
 /// Maximum seconds that the suite may run, for `timeout`.
 const SUITE_SECONDS: &str = "540";
 
 #[test]
-fn what_worked_in_the_latest_release_is_unchanged() {
-    let Some(released) = released_binary() else {
-        skip("the latest release is not installed (make setup-released)");
-        return;
-    };
+fn what_worked_in_the_latest_release_is_unchanged_ci() {
+    let Some(released) = release(&latest().name) else { return };
     compare(&released, &binary(), "not from_0_3");
 }
 
 #[test]
-fn the_changes_from_0_3_to_0_4_are_found() {
+fn the_changes_from_0_3_to_0_4_are_found_releases() {
     let Some(old) = release("0.3") else { return };
     let Some(new) = release("0.4") else { return };
     compare(&old, &new, "from_0_3");

@@ -18,7 +18,14 @@ queue.nack("q", first.receipt)
 local second = queue.take("q")
 results.ack = {second.attempt, (pcall(queue.ack, "q", first.receipt)), queue.ack("q", second.receipt)}
 
+results.push = {{queue.push("q", "own", {id = "j", backoff = 3600})}, {queue.push("q", "again", {id = "j"})}}
+queue.defer("q", queue.take("q").receipt, {delay = 0})
+local deferred = queue.take("q")
+queue.nack("q", deferred.receipt, {delay = 60, error = "failed"})
+results.defer = {deferred.id, deferred.attempt, queue.take("q") == nil}
+results.cancel = {queue.cancel("q", "j"), queue.cancel("q", "j")}
+
 local options = {limit = 3, per = 3600, cost = 2}
 results.limit = {{limit.take("r", options)}, {limit.take("r", options)}}
-kvdb.delete("r@limit:3600000")
+results.reset = {limit.reset("r", {per = 3600}), limit.reset("r", {per = 3600})}
 return results
