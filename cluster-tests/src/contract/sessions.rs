@@ -99,7 +99,8 @@ fn summary(reply: &Reply, bucket: &str, kept: &[(String, String)]) -> (u16, Vec<
     let drawn = kept.iter().filter(|(_, value)| value.len() >= DRAWN_LENGTH);
     let body = drawn.fold(reply.text(), |body, (word, value)| body.replace(value, word));
     let body = body.replace(bucket, "BUCKET");
-    let body = body.split(|c: char| c.is_ascii_digit()).collect::<Vec<_>>().join("");
+    // A duration has no decimal point when it happens to be a whole number of seconds.
+    let body = body.replace(|c: char| c.is_ascii_digit() || c == '.', "");
     (reply.status, headers, body)
 }
 
