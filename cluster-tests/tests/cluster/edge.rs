@@ -23,7 +23,8 @@ const ELSEWHERE: [&str; 10] = [
 async fn every_node_answers_as_the_contract_says() {
     let scenario = Scenario::begin("edge");
     scenario.phase("start three nodes");
-    let mut cluster = Launch::of(3).start(&scenario).await;
+    // With the default fuel, an endless script gets 503 on a busy machine before it reaches its limit.
+    let mut cluster = Launch::of(3).flag("--script-fuel", 1_000_000).start(&scenario).await;
     let Findings { mut failures, mut error_codes } = Findings::default();
     for folder in crate::released::folders("edge") {
         let found = sessions::run_folder(&scenario, &mut cluster, &folder).await;
