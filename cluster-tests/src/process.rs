@@ -51,6 +51,12 @@ pub fn released_version() -> Option<String> {
     Some(text.split_whitespace().nth(1)?.rsplit_once('.')?.0.to_owned())
 }
 
+/// Returns true for a release, such as `0.3`, whose version is lower than `0.MINOR`.
+#[must_use]
+pub fn is_before(release: &str, minor: u32) -> bool {
+    release.strip_prefix("0.").and_then(|own| own.parse().ok()).is_some_and(|own: u32| own < minor)
+}
+
 /// Returns true if the binary under test was built with the feature `mutants`.
 #[must_use]
 pub fn has_failpoints() -> bool {

@@ -4,12 +4,11 @@ use std::fmt;
 
 use crate::lab::Needs;
 use crate::nemesis::{self, Kind};
+use crate::process::is_before;
 
 /// Round trips in milliseconds, each as often as it should be drawn.
 const ROUND_TRIPS: [u64; 8] = [0, 0, 0, 0, 30, 100, 200, 300];
-/// Releases that tolerate neither distance nor hung disks, and keep watches open on a node that is cut off.
-const OLD_RELEASES: [&str; 4] = ["0.1", "0.2", "0.3", "0.4"];
-/// The longest round trip in a history with such a release.
+/// The longest round trip in a history with a release before 0.5.
 const OLD_ROUND_TRIP_MAX: u64 = 30;
 
 /// The load on a cluster.
@@ -33,7 +32,7 @@ pub struct Progress {
     load: Option<Load>,
     round_trip_ms: Option<u64>,
     has_old_release: bool,
-    is_mixed: bool,
+    fails_under_pressure: bool,
 }
 
 /// The conditions of one history.
@@ -51,13 +50,15 @@ impl Progress {
         round_trip_ms: Option<u64>,
         release: Option<&str>,
     ) -> Result<Self, String> {
-        let has_old_release = release.is_some_and(|release| OLD_RELEASES.contains(&release));
+        // Releases before 0.5 tolerate neither distance nor hung disks, and keep watches open on a node that is cut off.
+        let has_old_release = release.is_some_and(|release| is_before(release, 5));
         if has_old_release && round_trip_ms > Some(OLD_ROUND_TRIP_MAX) {
             return Err(format!(
                 "a round trip over {OLD_ROUND_TRIP_MAX} ms needs release 0.5 or later"
             ));
         }
-        Ok(Progress { load, round_trip_ms, has_old_release, is_mixed: release.is_some() })
+        let fails_under_pressure = release.is_some_and(|release| is_before(release, 6));
+        Ok(Progress { load, round_trip_ms, has_old_release, fails_under_pressure })
     }
 
     /// The faults with these names, or all that the nodes must tolerate if none is named.
@@ -66,7 +67,7 @@ impl Progress {
         if self.has_old_release {
             all.retain(|kind| !matches!(kind.needs, Needs::Disks | Needs::Tracing));
         }
-        if self.is_mixed && names.is_empty() {
+        if self.fails_under_pressure && names.is_empty() {
             all.retain(|kind| nemesis::PRESSURES.iter().all(|own| own.name != kind.name));
         }
         if names.is_empty() { Ok(all) } else { nemesis::select(&all, names) }
@@ -112,6 +113,14 @@ mod tests {
             assert_eq!(farthest, Some(if is_new { 300 } else { 30 }));
             let cut = progress.kinds(&["partition-leader".into()]).unwrap()[0];
             assert_eq!(progress.draw(&mut rng).ends_watches(cut), is_new);
+        }
+    }
+
+    #[test]
+    fn only_releases_before_0_6_are_spared_overload() {
+        for (release, is_drawn) in [("0.5", false), ("0.6", true), ("0.10", true), ("1.0", true)] {
+            let kinds = Progress::new(None, None, Some(release)).unwrap().kinds(&[]).unwrap();
+            assert_eq!(kinds.iter().any(|kind| kind.name == "overload"), is_drawn, "{release}");
         }
     }
 

@@ -25,6 +25,7 @@ use super::live::lock;
 use super::plan::Plan;
 use crate::cluster::Cluster;
 use crate::history::{Finding, Verdict};
+use crate::process::{is_before, released_version};
 use crate::wait::{self, holds};
 use checker::{Checker, Rows};
 use client::Client;
@@ -56,7 +57,8 @@ impl Coordination {
         }
         if has(QUEUE) {
             let client = set_up::<QueueModel>(cluster, node, QUEUE, workers::SCRIPT).await;
-            lock(&client.model).is_mixed = plan.knobs == Knobs::Mixed;
+            lock(&client.model).has_old_release = plan.knobs == Knobs::Mixed
+                && released_version().is_some_and(|release| is_before(&release, 6));
             let tasks = workers::spawn(&client, &mut rng);
             queue = Some(Workload { client, tasks });
         }

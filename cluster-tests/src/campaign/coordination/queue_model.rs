@@ -35,8 +35,8 @@ pub(super) struct QueueModel {
     pub(super) defers: BTreeMap<Lease, Effect>,
     pub(super) acks: Journal<Lease>,
     pub(super) timeline: Timeline,
-    /// True if some nodes run an older release, which may reject every deferral and every read of the counts.
-    pub(super) is_mixed: bool,
+    /// True if some nodes run a release before 0.6, which may reject every deferral and every read of the counts.
+    pub(super) has_old_release: bool,
 }
 
 impl QueueModel {
@@ -166,10 +166,10 @@ impl Checker for QueueModel {
         if self.acks.with(Effect::Conflict).is_empty() {
             return Some("no receipt was rejected");
         }
-        if !self.is_mixed && self.takes.iter().all(|lease| lease.repeat == 0) {
+        if !self.has_old_release && self.takes.iter().all(|lease| lease.repeat == 0) {
             return Some("no deferred job was taken again");
         }
-        if !self.is_mixed && !self.timeline.has_counted_dead_letters() {
+        if !self.has_old_release && !self.timeline.has_counted_dead_letters() {
             return Some("the counts never showed a dead letter");
         }
         let has_dead_letter = self.nacks.iter().any(|lease| lease.attempt == ATTEMPTS);
@@ -191,7 +191,7 @@ mod tests {
 
     /// Job 1 is acknowledged by call 0, job 2 is dead, and job 3 is queued. The push of job 4 is unknown.
     fn history() -> (QueueModel, Rows) {
-        let mut model = QueueModel { is_mixed: true, ..QueueModel::default() };
+        let mut model = QueueModel { has_old_release: true, ..QueueModel::default() };
         for effect in [Effect::Committed, Effect::Committed, Effect::Committed, Effect::Unknown] {
             let job = model.begin_push();
             model.pushes.insert(job, effect);
@@ -312,7 +312,7 @@ mod tests {
     #[test]
     fn current_nodes_must_defer_and_count() {
         let (mut model, rows) = deferred(Effect::Unknown, 2);
-        model.is_mixed = false;
+        model.has_old_release = false;
         assert_eq!(model.missing(), Some("no deferred job was taken again"));
         model.deliver(3, 1);
         assert_eq!(model.missing(), Some("the counts never showed a dead letter"));
