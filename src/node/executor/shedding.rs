@@ -3,8 +3,8 @@
 //! Under overload, a queue grows until its wait equals the callers' timeout. Each call then starts just before its caller leaves,
 //! and almost no work is useful. As in CoDel, the remedy is to drop from the head whatever has waited longer than a target.
 //!
-//! A long wait alone proves nothing, because patient callers may send a burst. So shedding starts only when callers have kept
-//! leaving for an interval, and it ends when nothing has been rejected for a second.
+//! A long wait alone proves nothing, because patient callers may send a burst. So shedding starts when callers have kept
+//! leaving for an interval, or after a wait of ten seconds. It ends when nothing has been rejected for a second.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
