@@ -22,7 +22,7 @@ unexport ROCKSDB_LIB_DIR ROCKSDB_STATIC
 PROFILE := test-release
 export KVDB_BIN := $(CARGO_TARGET_DIR)/$(PROFILE)/kvdb
 export PATH := $(KVDB_TOOLS)/bin:$(PATH)
-RELEASES := 0.1 0.2 0.3 0.4 0.5
+RELEASES := $(shell ls -v cluster-tests/tests/released | grep '^[0-9]')
 LATEST_RELEASE := $(lastword $(RELEASES))
 # The release that mixed-version campaigns and the package test start from.
 RELEASE ?= $(LATEST_RELEASE)
