@@ -20,7 +20,7 @@ SIZE = int(os.environ.get("KVDB_TEST_SIZE") or 1)
 MANUAL = Path(__file__).resolve().parents[4] / "docs/reference/lua-api.md"
 
 # Intended changes since the latest release, as (pattern of the case, pattern of the place, reason).
-# Each also belongs in docs/reference/compatibility.md. Empty the list after a release.
+# Each also belongs in docs/releases.md. Empty the list after a release.
 INTENDED = []
 
 WITHOUT_EXAMPLE = {
