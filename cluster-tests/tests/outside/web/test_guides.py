@@ -20,15 +20,19 @@ PAGE = """<output></output><script>
     window.render = (data) => show(JSON.stringify([...data].map((item) => item.title ?? item)));
     window.showLogin = () => show("login");
 </script>"""
-SEND = """async ([method, path, form, json]) => {
-    const body = json ? JSON.stringify(json) : form && new URLSearchParams(form);
-    const response = await fetch(path, {method, body, headers: json ? {"content-type": "application/json"} : {}});
+SEND = """async ([method, path, form]) => {
+    const response = await fetch(path, {method, body: form && new URLSearchParams(form)});
     if (!response.ok) throw new Error(`${path}: ${response.status}`);
 }"""
 
 
 def blocks(guide, language):
     return code_blocks(GUIDE.with_name(guide).read_text(), language)
+
+
+def block(guide, language, marker):
+    (source,) = [source for source in blocks(guide, language) if marker in source]
+    return source
 
 
 def saved(guide, path, marker):
@@ -39,8 +43,8 @@ def saved(guide, path, marker):
     return file
 
 
-def send(page, method, path, form=None, json=None):
-    page.evaluate(SEND, [method, path, form, json])
+def send(page, method, path, form=None):
+    page.evaluate(SEND, [method, path, form])
 
 
 def deploy_desk(app, folder):
@@ -51,15 +55,11 @@ def deploy_desk(app, folder):
     return app.deploy(write_files(folder, files))
 
 
-@pytest.mark.parametrize("transport", ["client", "EventSource", "WebSocket"])
-def test_a_page_follows_its_tickets_until_the_logout(app, page, tmp_path, transport):
-    client, events, socket, _ = blocks("live.md", "js")
-    # The WebSocket example replaces only `follow`.
-    sources = {"client": client, "EventSource": events, "WebSocket": socket + events.partition("\n}\n")[2]}
-    assert transport.lower() in sources[transport].lower()
+def test_a_page_follows_its_tickets_until_the_logout(app, page, tmp_path):
+    source = block("live.md", "js", "location.origin")
     (html,) = blocks("live.md", "html")
     pages = {"public/index.html": "<p>Log in</p>", "public/desk.html": PAGE + html}
-    write_files(tmp_path, {**pages, "public/tickets.js": sources[transport]})
+    write_files(tmp_path, {**pages, "public/tickets.js": source})
     shutil.copytree(CLIENTS / "js/src", tmp_path / "public/kvdb")
     page.goto(deploy_desk(app, tmp_path).url)
     send(page, "POST", "/login/kim")
@@ -75,7 +75,7 @@ def test_a_page_follows_its_tickets_until_the_logout(app, page, tmp_path, transp
 @pytest.mark.parametrize("language", ["python", "js"])
 def test_a_program_follows_the_tickets(app, stack, tmp_path, language):
     deploy_desk(app, tmp_path / "desk")
-    source = blocks("live.md", language)[-1].replace("desk.localhost", f"{app.name}.localhost")
+    source = block("live.md", language, "desk.localhost").replace("desk.localhost", f"{app.name}.localhost")
     program, printed = tmp_path / "follow.mjs", tmp_path / "printed"
     program.write_text(source.replace(":7411", f":{app.node.port}"))
     (tmp_path / "node_modules").mkdir()
@@ -94,21 +94,15 @@ def test_a_program_follows_the_tickets(app, stack, tmp_path, language):
     wait_for("the new ticket", lambda: shows("Printer jams"))
 
 
-def test_a_page_watches_its_items(app, page, tmp_path):
-    (source,) = blocks("apps.md", "js")
-    files = {
-        "app.toml": 'main = "api"',
-        "scripts/api.luau": saved("apps.md", "api.luau", "kvdb.watch"),
-        "public/index.html": PAGE,
-    }
-    page.goto(app.deploy(write_files(tmp_path, files)).url)
-    for action in ("register", "login"):
-        send(page, "POST", f"/{action}/kim", form={"password": "correct-horse"})
-    page.add_script_tag(content=source)
+def test_a_page_watches_its_notes(app, page, tmp_path):
+    write_files(tmp_path, {"public/index.html": PAGE})
+    page.goto(deploy_desk(app, tmp_path).url)
+    send(page, "POST", "/login/kim")
+    page.add_script_tag(content=block("live.md", "js", "new EventSource"))
     expect(page.locator("output")).to_have_text("[]")
-    send(page, "PUT", "/items/tea", json={"done": True})
-    expect(page.locator("output")).to_have_text('[["item:kim:tea",{"done":true}]]')
-    app.call("DELETE", "/item:kim:tea")
+    app.set("note:kim:toner", json.dumps({"done": True}))
+    expect(page.locator("output")).to_have_text('[["note:kim:toner",{"done":true}]]')
+    app.call("DELETE", "/note:kim:toner")
     expect(page.locator("output")).to_have_text("[]")
 
 
