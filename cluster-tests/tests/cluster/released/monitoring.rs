@@ -142,10 +142,10 @@ fn every_log_line_stays_under_the_filter_of_its_module() {
     assert!(lost.is_empty(), "\n{}\n{help}", lost.join("\n"));
 }
 
-/// Returns true if the file logs the line, and is in the module or names it as a target.
+/// Returns true if the file logs the line, and names the module as a target. Only the command line has the right default.
 fn logs(source: &Source, module: &str, line: &str) -> bool {
     let path = source.path.trim_start_matches("src/").trim_end_matches(".rs");
     let path = format!("kvdb::{}", path.trim_end_matches("/mod").replace('/', "::"));
     let quoted = |text: &str| source.text.contains(&format!("\"{text}\""));
-    quoted(line) && (path.starts_with(module) || quoted(module))
+    quoted(line) && (path.starts_with("kvdb::cli") && path.starts_with(module) || quoted(module))
 }
