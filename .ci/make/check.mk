@@ -66,6 +66,13 @@ clippy: setup ## Run clippy on all Rust code; a warning is an error
 docs: setup
 	@RUSTDOCFLAGS='-D warnings' cargo doc $(WORKSPACE) --no-deps --document-private-items
 
+# An `async fn` is compiled where it is awaited, and development builds do not optimize the crate `kvdb`.
+.PHONY: symbols
+symbols: binary
+	@library=$$(cargo build $(WORKSPACE) --bin kvdb --message-format json | grep -o '[^"]*/libkvdb-[0-9a-f]*\.rlib'); \
+		nm --demangle --defined-only "$$library" 2>/dev/null | awk '/ [Tt] <?(openraft|kvdb_node::executor|kvdb_http)::/ { found++ } \
+		END { if (!NR || found > 50) { print found " functions of the server are compiled in `kvdb`: box their future"; exit 1 } }'
+
 .PHONY: deny
 deny: setup-deny
 	@cargo deny --locked check --hide-inclusion-graph bans licenses sources

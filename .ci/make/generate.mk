@@ -7,10 +7,6 @@ golden: setup setup-nextest ## Update the expected output of the golden scripts;
 	@UPDATE_GOLDENFILES=1 $(NEXTEST) --tests -E 'package(kvdb*)'
 	@git --no-pager diff --stat
 
-.PHONY: dashboard
-dashboard: setup ## Generate deploy/monitoring/dashboard.json from cluster-tests/tests/cluster/dashboards/content.rs
-	@UPDATE_GOLDENFILES=1 cargo test $(WORKSPACE) --test cluster -- made_from
-
 .PHONY: screenshots
 screenshots: binary setup-clients ## Capture the manual's picture of the console, and every screen into .kvdb/screenshots
 	@PYTHONDONTWRITEBYTECODE=1 $(ISOLATED) $(KVDB_TOOLS)/outside/bin/python cluster-tests/tests/outside/console/screenshots.py
