@@ -1,16 +1,11 @@
 //! The dashboard and the alerts in `deploy/monitoring`, held against what nodes export: a real Prometheus reads a
 //! cluster under load and evaluates each query.
 //!
-//! `dashboard.json` is made from `content.rs`: change that, then run this with `UPDATE_GOLDENFILES=1`.
-//!
 //! `make setup-clients` installs Prometheus. Without it, the tests that need it are skipped.
 
-mod board;
-mod content;
 mod prometheus;
 mod queries;
 
-use std::env;
 use std::fs;
 use std::process::Command;
 use std::time::Duration;
@@ -33,16 +28,6 @@ const OF_THE_CLUSTER: [&str; 2] = ["kvdb-availability", "kvdb-replication"];
 
 fn read(name: &str) -> String {
     fs::read_to_string(files().join(name)).unwrap()
-}
-
-#[test]
-fn the_dashboard_is_made_from_its_source() {
-    let made = format!("{:#}\n", content::kvdb());
-    if env::var_os("UPDATE_GOLDENFILES").is_some() {
-        fs::write(files().join("dashboard.json"), &made).unwrap();
-    }
-    let help = "dashboard.json is not what content.rs makes: run this with UPDATE_GOLDENFILES=1";
-    assert!(read("dashboard.json") == made, "{help}");
 }
 
 #[test]
