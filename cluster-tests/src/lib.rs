@@ -13,6 +13,7 @@
 //! - An outcome is done, refused or unknown, and unknown is never taken for either.
 
 // Nodes: starting them, and calling them.
+pub mod cli;
 pub mod cluster;
 pub mod http;
 pub mod launch;

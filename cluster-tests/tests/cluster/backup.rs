@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
+use cluster_tests::cli::Cli;
 use cluster_tests::cluster::Cluster;
 use cluster_tests::http::Http;
 use cluster_tests::launch::Launch;
@@ -91,12 +92,6 @@ async fn counted(cluster: &Cluster, bucket: &str, bucket_key: Option<&str>) -> V
     counts
 }
 
-fn cli(cluster: &Cluster, args: &[&str]) -> String {
-    let output = cluster.cli(1, args);
-    assert!(output.success, "{args:?}: {}", output.stderr);
-    output.stdout
-}
-
 /// Waits until the backup has everything that was written before.
 async fn wait_for_backup(cluster: &Cluster) {
     let begun = SystemTime::now();
@@ -135,7 +130,7 @@ async fn check_whole_moments(scenario: &Scenario, cluster: &Cluster, store: &str
         scenario.figure("moment", humantime::format_rfc3339_nanos(moment));
         let data = scenario.dir().join(format!("moment-{number}"));
         let at = humantime::format_rfc3339_nanos(moment).to_string();
-        cli(cluster, &["restore", "--from", store, "--data", data.to_str().unwrap(), "--at", &at]);
+        cluster.ok(&format!("restore --from {store} --data {} --at {at}", data.display()));
         let alone = start_alone(&data, Launch::of(1)).await;
         let mut counts = Vec::new();
         for bucket in BUCKETS {
@@ -154,20 +149,9 @@ async fn check_whole_moments(scenario: &Scenario, cluster: &Cluster, store: &str
 async fn check_moments(cluster: &Cluster, store: &str, moments: &[SystemTime], calls: &Calls) {
     for (number, moment) in (0..).zip(moments) {
         let (name, at) = (format!("shop-{number}"), humantime::format_rfc3339_nanos(*moment));
-        let output = cli(
-            cluster,
-            &[
-                "restore",
-                "--from",
-                store,
-                "--bucket",
-                "shop",
-                "--as",
-                &name,
-                "--at",
-                &at.to_string(),
-            ],
-        );
+        let output = cluster
+            .ok(&format!("restore --from {store} --bucket shop --as {name} --at {at}"))
+            .stdout;
         let key = output.split_once("secret key").unwrap().1.trim();
         check_counts(&counted(cluster, &name, Some(key)).await, *moment, calls);
     }
@@ -239,7 +223,7 @@ async fn any_moment_comes_back_although_leaders_were_killed() {
         more_calls(&cluster, sized(400, 1000)).await;
         moments.push(SystemTime::now());
         // A second writer, and a second base.
-        cli(&cluster, &["backup", "create", store, "--full"]);
+        cluster.ok(&format!("backup create {store} --full"));
         let leader = cluster.leader().await;
         cluster.kill(leader);
         cluster.restart(leader);
@@ -259,12 +243,11 @@ async fn any_moment_comes_back_although_leaders_were_killed() {
     scenario.phase("the newest is the cluster itself");
     let data = scenario.dir().join("restored");
     let entry = digest.applied_index.to_string();
-    let restored = cli(
-        &cluster,
-        &["restore", "--from", store, "--data", data.to_str().unwrap(), "--index", &entry],
-    );
+    let restored = cluster
+        .ok(&format!("restore --from {store} --data {} --index {entry}", data.display()))
+        .stdout;
     scenario.say(&restored);
-    let verified = cli(&cluster, &["backup", "verify", store, "--all"]);
+    let verified = cluster.ok(&format!("backup verify {store} --all")).stdout;
     scenario.say(&verified);
     let alone = start_alone(&data, Launch::of(1)).await;
     assert_eq!(alone.agree().await.bucket("shop").digest, digest.bucket("shop").digest);
@@ -282,18 +265,18 @@ async fn set(cluster: &Cluster, bucket: &str, number: usize) -> u64 {
 }
 
 /// Writes the numbers 0 to 6 to both buckets, between backups. Returns their revisions in `shop`.
-async fn back_up_revisions<T>(cluster: &Cluster, backup: impl Fn(&[&str]) -> T) -> Vec<u64> {
+async fn back_up_revisions<T>(cluster: &Cluster, backup: impl Fn(&str) -> T) -> Vec<u64> {
     create_buckets(cluster).await;
     let begin = set(cluster, "shop", 0).await;
     set(cluster, "copy", 0).await;
-    backup(&[]);
+    backup("");
     let mut revisions = vec![begin];
     for number in 1..7 {
         revisions.push(set(cluster, "shop", number).await);
         set(cluster, "copy", number).await;
         if number % 2 == 0 {
             // A newer base has the same revision of the one bucket, and a later one of the other.
-            backup(&["--full"]);
+            backup(" --full");
         }
     }
     revisions
@@ -305,7 +288,7 @@ async fn a_revision_comes_back_exactly() {
     let store = scenario.dir().join("backups");
     let store = store.to_str().unwrap();
     let cluster = Launch::of(1).start(&scenario).await;
-    let backup = |more: &[&str]| cli(&cluster, &[&["backup", "create", store], more].concat());
+    let backup = |more: &str| cluster.ok(&format!("backup create {store}{more}"));
     let revisions = back_up_revisions(&cluster, backup).await;
     let restore = |more: &[&str]| cluster.cli(1, &[&["restore", "--from", store], more].concat());
 
@@ -348,14 +331,14 @@ async fn a_revision_comes_back_exactly() {
     cluster.http.call("DELETE", cluster.at(1, "/shop/")).expect(200).await;
     cluster.create_bucket(1, "shop", "").await;
     let anew = set(&cluster, "shop", 7).await;
-    backup(&[]);
+    backup("");
     refused(last + 2, &format!("never had revision {}", last + 2));
     refused(anew + 1, &format!("up to revision {anew}"));
 
     scenario.phase("the oldest base has a revision that no log leads to");
     tokio::time::sleep(Duration::from_secs(1)).await;
-    backup(&["--full"]);
-    cli(&cluster, &["backup", "prune", store, "--keep", "0s"]);
+    backup(" --full");
+    cluster.ok(&format!("backup prune {store} --keep 0s"));
     refused(last, &format!("begins with revision {anew}"));
     let revision = anew.to_string();
     let back = restore(&["--bucket", "shop", "--as", "anew", "--revision", &revision]);
@@ -391,10 +374,7 @@ async fn a_node_that_was_away_copies_what_it_missed_too() {
         })
         .await;
         let data = scenario.dir().join(format!("restored-{number}"));
-        cli(
-            &cluster,
-            &["restore", "--from", store, "--data", data.to_str().unwrap(), "--at", &moment],
-        );
+        cluster.ok(&format!("restore --from {store} --data {} --at {moment}", data.display()));
         let alone = start_alone(&data, Launch::of(1)).await;
         let found = alone.http.get(alone.at(1, "/shop/number")).expect(200).await;
         assert_eq!(found.text(), number.to_string());
@@ -490,7 +470,7 @@ async fn a_backup_outlives_a_bad_store_and_the_loss_of_all_nodes_timed() {
     let lost = SystemTime::now();
     cluster.kill_all(&cluster.ids());
     let data = scenario.dir().join("restored");
-    let restored = cli(&cluster, &["restore", "--from", STORE, "--data", data.to_str().unwrap()]);
+    let restored = cluster.ok(&format!("restore --from {STORE} --data {}", data.display())).stdout;
     scenario.say(&restored);
     let alone = start_alone(&data, Launch::of(1).env(service.env())).await;
     let counts = counted(&alone, "shop", None).await;
@@ -508,25 +488,20 @@ async fn a_bucket_comes_back_from_a_service_that_speaks_s3() {
     let scenario = Scenario::begin("s3");
     let service = ObjectStore::start(scenario.dir()).await;
     let cluster = Launch::of(1).env(service.env()).start(&scenario).await;
-    let kvdb = |args: &[&str]| {
-        let output = cluster.cli(1, args);
-        assert!(output.success, "{args:?}: {output:?}");
-        output.stdout
-    };
     const STORE: &str = "s3://backups/some/place";
     cluster.create_bucket(1, "shop", "").await;
-    kvdb(&["set", "shop", "apples", "3"]);
-    kvdb(&["backup", "create", STORE]);
-    kvdb(&["set", "shop", "apples", "4"]);
-    kvdb(&["backup", "create", STORE]);
+    cluster.ok("set shop apples 3");
+    cluster.ok(&format!("backup create {STORE}"));
+    cluster.ok("set shop apples 4");
+    cluster.ok(&format!("backup create {STORE}"));
     let index = cluster.status(1).await.applied_index.unwrap();
     for (index, value) in [(index - 1, "3"), (index, "4")] {
         let (bucket, index) = (format!("shop-{value}"), index.to_string());
-        let restored = kvdb(&[
-            "restore", "--from", STORE, "--bucket", "shop", "--as", &bucket, "--index", &index,
-        ]);
+        let restored = cluster
+            .ok(&format!("restore --from {STORE} --bucket shop --as {bucket} --index {index}"))
+            .stdout;
         let key = restored.split_once("secret key").unwrap().1.split_whitespace().next().unwrap();
-        assert_eq!(kvdb(&["get", &bucket, "apples", "--key", key]), value);
+        assert_eq!(cluster.ok(&format!("get {bucket} apples --key {key}")).stdout, value);
     }
-    kvdb(&["backup", "verify", STORE]);
+    cluster.ok(&format!("backup verify {STORE}"));
 }

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
+use cluster_tests::cli::Cli;
 use cluster_tests::cluster::Cluster;
 use cluster_tests::connections::Connections;
 use cluster_tests::counter::Counter;

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use cluster_tests::cli::Cli;
 use cluster_tests::cluster::Cluster;
 use cluster_tests::launch::{CLUSTER_SECRET, Launch};
 use cluster_tests::load::{Load, Request};
@@ -25,9 +26,9 @@ async fn one_node_is_a_cluster_within_seconds_timed() {
     scenario.figure("ready after", format!("{ready:.2?}"));
     assert!(ready < Duration::from_secs(4), "a single node took {ready:?}");
     cluster.create_bucket(1, "solo", "").await;
-    cli(&cluster, 1, &["set", "solo", "k", "v"]);
-    assert_eq!(cli(&cluster, 1, &["get", "solo", "k"]).trim_end(), "v");
-    cli(&cluster, 1, &["status"]);
+    cluster.ok("set solo k v");
+    assert_eq!(cluster.ok("get solo k").stdout.trim_end(), "v");
+    cluster.ok("status");
 
     scenario.phase("kill it and start it again");
     cluster.kill(1);
@@ -54,20 +55,20 @@ async fn members_join_lead_and_leave_timed() {
     refuse_strangers(&cluster).await;
 
     scenario.phase("it is promoted");
-    cli(&cluster, 1, &["cluster", "promote", "4"]);
+    cluster.ok("cluster promote 4");
     until_ids(&cluster, 1, "voter", &[1, 2, 3, 4]).await;
     cluster.ready().await;
 
     scenario.phase("it is made the leader");
-    cli(&cluster, 1, &["cluster", "transfer", "4"]);
+    cluster.ok("cluster transfer 4");
     until_leader(&mut cluster, 4).await;
     cluster.admin("POST", 4, "/-/cluster/leader", r#"{"to":2}"#).await;
     until_leader(&mut cluster, 2).await;
 
     scenario.phase("the third leaves");
-    cli(&cluster, 1, &["cluster", "remove", "3"]);
+    cluster.ok("cluster remove 3");
     until_ids(&cluster, 1, "voter", &[1, 2, 4]).await;
-    let listed = cli(&cluster, 1, &["cluster", "list"]);
+    let listed = cluster.ok("cluster list").stdout;
     assert!(listed.contains('4'), "{listed}");
 
     scenario.phase("its id does not come back");
@@ -160,12 +161,6 @@ async fn refuse_strangers(cluster: &Cluster) {
             call.bearer("not-the-admin-key").expect(401).await;
         }
     }
-}
-
-fn cli(cluster: &Cluster, id: u64, args: &[&str]) -> String {
-    let output = cluster.cli(id, args);
-    assert!(output.success, "kvdb {args:?}: {}{}", output.stdout, output.stderr);
-    output.stdout
 }
 
 async fn until_ids(cluster: &Cluster, id: u64, role: &str, ids: &[u64]) {

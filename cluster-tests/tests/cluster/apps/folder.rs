@@ -136,14 +136,7 @@ async fn a_closed_pipe_or_a_wrong_folder_is_no_success() {
     let shop = Shop::start("app-accidents", Launch::of(1)).await;
     let unread = |line: &str| {
         let (_, closed) = std::io::pipe().unwrap();
-        let mut command = shop.cluster.command(1);
-        CliOutput::of(
-            command
-                .args(line.split(' '))
-                .env("KVDB_KEY", "s")
-                .current_dir(shop.path(""))
-                .stdout(closed),
-        )
+        CliOutput::of(shop.kvdb(line).stdout(closed))
     };
     shop.write("app/public/index.html", "page");
     assert!(unread("push shop app").success);

@@ -1,5 +1,6 @@
 //! Indexes through every interface, at a follower: builds, queries, pushes and copies.
 
+use cluster_tests::cli::Cli;
 use cluster_tests::launch::{CLUSTER_SECRET, Launch};
 use serde_json::{Value, json};
 

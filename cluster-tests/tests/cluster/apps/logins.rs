@@ -1,7 +1,6 @@
 //! Passwords and secrets.
 
 use std::collections::BTreeMap;
-use std::process::Command;
 
 use tokio::task::JoinSet;
 
@@ -132,9 +131,8 @@ async fn only_the_owners_scripts_read_a_secret() {
     shop.request("GET /~shop/").expect(500).await;
     shop.request("PUT /-/buckets/shop/secrets/KEY").bearer("w").body(VALUE).expect(403).await;
     shop.write("value", format!("{VALUE}\r\n"));
-    let mut set = shop.cluster.command(1);
-    set.args(["secret", "set", "shop", "KEY", "--key", "s"])
-        .stdin(fs::File::open(shop.path("value")).unwrap());
+    let mut set = shop.kvdb("secret set shop KEY");
+    set.stdin(fs::File::open(shop.path("value")).unwrap());
     assert!(CliOutput::of(&mut set).success);
     assert_eq!(shop.request("GET /~shop/").expect(200).await.text(), VALUE);
     assert_eq!(shop.ok("secret list shop").stdout, "KEY\n");

@@ -1,5 +1,6 @@
 //! `kvdb migrate`: each key exactly once, through failures of the script and of the leader.
 
+use cluster_tests::cli::Cli;
 use cluster_tests::launch::Launch;
 use serde_json::{Value, json};
 

@@ -31,8 +31,10 @@ mod web;
 
 use std::fs;
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::Duration;
 
+use cluster_tests::cli::Cli;
 use cluster_tests::cluster::{CliOutput, Cluster};
 use cluster_tests::http::{Call, Reply};
 use cluster_tests::launch::Launch;
@@ -159,25 +161,14 @@ impl Shop {
         fs::create_dir_all(self.path(name).parent().unwrap()).unwrap();
         fs::write(self.path(name), content).unwrap();
     }
+}
 
-    fn run(&self, line: &str) -> CliOutput {
+impl Cli for Shop {
+    fn kvdb(&self, line: &str) -> Command {
         let mut command = self.cluster.command(self.node);
-        let command =
-            command.args(line.split(' ')).env("KVDB_KEY", "s").current_dir(self.scenario.dir());
-        CliOutput::of(command.env("TMPDIR", self.scenario.dir()))
-    }
-
-    #[track_caller]
-    fn ok(&self, line: &str) -> CliOutput {
-        let output = self.run(line);
-        assert!(output.success, "{line}: {output:?}");
-        output
-    }
-
-    #[track_caller]
-    fn fails(&self, line: &str, why: &str) {
-        let output = self.run(line);
-        assert!(!output.success && output.stderr.contains(why), "{line}: {output:?}");
+        command.args(line.split(' ')).current_dir(self.scenario.dir());
+        command.env("KVDB_KEY", "s").env("TMPDIR", self.scenario.dir());
+        command
     }
 }
 

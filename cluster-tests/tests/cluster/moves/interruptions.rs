@@ -55,7 +55,7 @@ async fn after_a_kill_the_status_names_the_bucket_and_the_command_resolves_it() 
         command.wait().unwrap();
         old.restart().await;
         new.restart().await;
-        let status = CliOutput::of(&mut old.command("status")).stdout;
+        let status = old.run("status").stdout;
         assert!(status.contains(&format!("kvdb bucket move shop --to {}", new.urls())), "{status}");
         assert_eq!(old.cluster.metric(1, "kvdb_bucket_closed{bucket=\"shop\"}").await, Some(1));
         assert_eq!(old.call("PUT /shop/k").expect(503).await.header("x-kvdb-applied"), Some("no"));

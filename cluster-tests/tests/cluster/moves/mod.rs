@@ -16,6 +16,7 @@ mod unfinished;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use cluster_tests::cli::Cli;
 use cluster_tests::cluster::{CliOutput, Cluster};
 use cluster_tests::http::{Call, Reply};
 use cluster_tests::launch::{ADMIN_KEY, Launch};
@@ -139,31 +140,8 @@ impl Side {
         self.cluster.http.call(method, self.cluster.at(self.node, path))
     }
 
-    fn command(&self, line: &str) -> Command {
-        let mut command = self.cluster.command(self.node);
-        command
-            .args(line.split(' '))
-            .env("KVDB_URL", self.urls())
-            .env("KVDB_KEY", "s")
-            .env("KVDB_TO_ADMIN_KEY", ADMIN_KEY);
-        command
-    }
-
     fn spawn(&self, line: &str) -> Child {
-        self.command(line).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
-    }
-
-    #[track_caller]
-    pub(crate) fn ok(&self, line: &str) -> CliOutput {
-        let output = CliOutput::of(&mut self.command(line));
-        assert!(output.success, "{line}: {output:?}");
-        output
-    }
-
-    #[track_caller]
-    fn fails(&self, line: &str, why: &str) {
-        let output = CliOutput::of(&mut self.command(line));
-        assert!(!output.success && output.stderr.contains(why), "{line}: {output:?}");
+        self.kvdb(line).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
     }
 
     fn create_shop(&self) {
@@ -201,6 +179,18 @@ impl Side {
             fastrand::fill(&mut value);
             self.call(&format!("PUT /shop/bulk:{number}")).body(value.clone()).must(TIMEOUT).await;
         }
+    }
+}
+
+impl Cli for Side {
+    fn kvdb(&self, line: &str) -> Command {
+        let mut command = self.cluster.command(self.node);
+        command
+            .args(line.split(' '))
+            .env("KVDB_URL", self.urls())
+            .env("KVDB_KEY", "s")
+            .env("KVDB_TO_ADMIN_KEY", ADMIN_KEY);
+        command
     }
 }
 

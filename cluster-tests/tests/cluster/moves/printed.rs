@@ -19,7 +19,7 @@ async fn they_keep_the_key_file_and_the_scratch_and_work_in_another_directory() 
         std::fs::create_dir_all(dir).unwrap();
     }
     let run = |dir: &std::path::Path, line: &str| {
-        let output = CliOutput::of(side.command(line).current_dir(dir));
+        let output = CliOutput::of(side.kvdb(line).current_dir(dir));
         assert!(output.success, "{line}: {output:?}");
         output.stderr
     };
@@ -50,7 +50,7 @@ async fn they_name_their_cluster_and_keep_the_certificates() {
     let (old, new) = tls_pair(&scenario).await;
     let dir = scenario.dir().canonicalize().unwrap();
     let run = |dir: &std::path::Path, line: &str| {
-        let mut command = old.command(line);
+        let mut command = old.kvdb(line);
         command.env_remove("KVDB_URL").env_remove("KVDB_CA").env_remove("SSL_CERT_FILE");
         let output = CliOutput::of(command.current_dir(dir));
         assert!(output.success, "{line}: {output:?}");

@@ -41,7 +41,7 @@ async fn a_repeat_resumes_the_recorded_point_or_prints_it() {
     let scenario = Scenario::begin("restore-repeated");
     let Unfinished { mut side, restore, good, .. } = unfinished(&scenario).await;
     side.restart().await;
-    let output = side.command(&format!("{restore} --ago 1")).output().unwrap();
+    let output = side.kvdb(&format!("{restore} --ago 1")).output().unwrap();
     let store = scenario.dir().join("store");
     let point = format!("--bucket shop --in-place --revision {good}");
     let advice = format!("kvdb restore --from {} {point}", store.display());
@@ -61,7 +61,7 @@ async fn it_can_be_rolled_back_on_a_full_disk() {
     let scenario = Scenario::begin("restore-rolled-back");
     let Unfinished { mut side, restore, bad, .. } = unfinished(&scenario).await;
     // The killed command could not print the way back, so a failed request leads to it.
-    let rejected = CliOutput::of(&mut side.command("get shop k")).stderr;
+    let rejected = side.run("get shop k").stderr;
     assert!(rejected.contains("`kvdb status`"), "{rejected}");
     let status = side.ok("status").stdout;
     assert!(status.contains(&format!("To undo it, restore revision {bad} ")), "{status}");
@@ -79,6 +79,6 @@ async fn only_its_owner_can_delete_the_bucket_on_a_full_disk() {
     assert_eq!(side.state().await, "restoring");
     side.ok("bucket delete shop --yes");
     assert_eq!(side.state().await, "");
-    let status = CliOutput::of(&mut side.command("status")).stdout;
+    let status = side.run("status").stdout;
     assert!(status.contains("full disk") && !status.contains("--in-place"), "{status}");
 }

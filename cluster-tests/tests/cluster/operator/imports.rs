@@ -5,6 +5,7 @@ use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::process::Stdio;
 
+use cluster_tests::cli::Cli;
 use cluster_tests::wait::{self, holds};
 
 use super::{Site, TIMEOUT};
@@ -17,7 +18,7 @@ async fn an_interrupted_import_is_replaced_and_other_buckets_are_not() {
     site.fails("bucket import copy export --default-ttl 20y", "bucket is deleted again");
     for name in ["copy", "taken"] {
         let mut import =
-            site.command(&format!("bucket import {name} -")).stdin(Stdio::piped()).spawn().unwrap();
+            site.kvdb(&format!("bucket import {name} -")).stdin(Stdio::piped()).spawn().unwrap();
         writeln!(import.stdin.as_ref().unwrap(), "{}", export.lines().next().unwrap()).unwrap();
         wait::until("the bucket", TIMEOUT, async || {
             holds(site.ok("bucket list").stdout.contains(name), String::new)

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use cluster_tests::cli::Cli;
 use cluster_tests::faulty_s3::{Fault, FaultyS3, STORE, files};
 use cluster_tests::launch::Launch;
 use cluster_tests::scenario::Scenario;

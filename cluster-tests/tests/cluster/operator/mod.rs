@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
+use cluster_tests::cli::Cli;
 use cluster_tests::cluster::{CliOutput, Cluster};
 use cluster_tests::launch::Launch;
 use cluster_tests::scenario::Scenario;
@@ -38,28 +39,6 @@ impl Site {
 
     fn path(&self, name: &str) -> PathBuf {
         self.scenario.dir().join(name)
-    }
-
-    fn command(&self, line: &str) -> Command {
-        let mut command = self.cluster.command(1);
-        command
-            .args(line.split(' '))
-            .current_dir(self.scenario.dir())
-            .env("TMPDIR", self.scenario.dir());
-        command
-    }
-
-    #[track_caller]
-    fn ok(&self, line: &str) -> CliOutput {
-        let output = CliOutput::of(&mut self.command(line));
-        assert!(output.success, "{line}: {output:?}");
-        output
-    }
-
-    #[track_caller]
-    fn fails(&self, line: &str, why: &str) {
-        let output = CliOutput::of(&mut self.command(line));
-        assert!(!output.success && output.stderr.contains(why), "{line}: {output:?}");
     }
 
     /// The value of `apples` after a restore with these options.
@@ -102,5 +81,13 @@ impl Site {
             holds(reply.text().contains(text), || reply.to_string())
         })
         .await;
+    }
+}
+
+impl Cli for Site {
+    fn kvdb(&self, line: &str) -> Command {
+        let mut command = self.cluster.kvdb(line);
+        command.current_dir(self.scenario.dir()).env("TMPDIR", self.scenario.dir());
+        command
     }
 }

@@ -1,5 +1,6 @@
 //! Nodes on data that is copied, old, restored twice, or rotten.
 
+use cluster_tests::cli::Cli;
 use cluster_tests::cluster::Cluster;
 use cluster_tests::launch::{CLUSTER_SECRET, Launch};
 use cluster_tests::place::Place;

@@ -3,6 +3,7 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use cluster_tests::cli::Cli;
 use cluster_tests::cluster::CliOutput;
 use cluster_tests::{process, tools};
 

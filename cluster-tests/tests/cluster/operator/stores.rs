@@ -3,7 +3,8 @@
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use cluster_tests::cluster::CliOutput;
+use cluster_tests::cli::Cli;
+
 use cluster_tests::faulty_s3::{self, Fault, FaultyS3, STORE, files};
 use cluster_tests::launch::Launch;
 use cluster_tests::place::free_port;
@@ -114,7 +115,7 @@ async fn an_encrypted_backup_needs_its_key() {
     site.fails("backup verify store --backup-key-file junk", "junk: expected lines of the form");
     let key = std::fs::read_to_string(site.path("old")).unwrap();
     let key = key.lines().last().unwrap();
-    let misplaced = CliOutput::of(&mut site.command(&format!("backup list store {key}")));
+    let misplaced = site.run(&format!("backup list store {key}"));
     assert!(!misplaced.success && !misplaced.stderr.contains(key), "{misplaced:?}");
     let written = site.cluster.http.put(site.cluster.at(1, "/shop/apples"), "6").expect(200).await;
     let revision = written.header("x-kvdb-revision").unwrap();
