@@ -21,6 +21,7 @@ pub mod place;
 pub mod process;
 pub mod relay;
 pub mod scenario;
+pub mod sse;
 pub mod status;
 pub mod tls;
 pub mod wait;

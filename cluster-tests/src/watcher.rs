@@ -12,6 +12,7 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use crate::sse::{Event, Parser};
 use crate::tls;
 
 /// Maximum time without a message of the node: it sends its position more often.
@@ -186,44 +187,38 @@ pub(crate) async fn follow_passively(
 struct Stream {
     told: Watched,
     revision: u64,
-    bytes: Vec<u8>,
+    parser: Parser,
     /// Changes whose `commit` message has not come yet.
     changes: Vec<(String, Option<String>)>,
 }
 
 impl Stream {
     fn new(revision: u64) -> Self {
-        let (told, bytes, changes) = Default::default();
-        Stream { told, revision, bytes, changes }
+        let (told, parser, changes) = Default::default();
+        Stream { told, revision, parser, changes }
     }
 
     /// Drops incomplete messages and changes.
     fn begin(&mut self) {
-        self.bytes.clear();
+        self.parser.0.clear();
         self.changes.clear();
         self.told.connections += 1;
     }
 
     fn take(&mut self, piece: &[u8]) -> Result<(), String> {
-        self.bytes.extend_from_slice(piece);
-        while let Some(end) = self.bytes.windows(2).position(|pair| pair == b"\n\n") {
-            let rest = self.bytes.split_off(end + 2);
-            let event = std::mem::replace(&mut self.bytes, rest);
-            let event = String::from_utf8(event).map_err(|error| error.to_string())?;
+        self.parser.0.extend_from_slice(piece);
+        while let Some(event) = self.parser.next() {
             self.event(&event).map_err(|reason| format!("{reason}: {event:?}"))?;
         }
         Ok(())
     }
 
-    fn event(&mut self, event: &str) -> Result<(), String> {
-        let field =
-            |name| event.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
-        let data: Value =
-            serde_json::from_str(field("data").unwrap_or_default()).map_err(|e| e.to_string())?;
+    fn event(&mut self, event: &Event) -> Result<(), String> {
+        let data: Value = serde_json::from_str(&event.data()).map_err(|e| e.to_string())?;
         let number = |name| data.get(name).and_then(Value::as_u64).ok_or("a number is missing");
         let revision = number("revision")?;
         let new = revision > self.revision;
-        match field("event") {
+        match event.field("event") {
             Some("set") if new => {
                 let value = data.get("value").ok_or("no value")?;
                 self.changes.push((key(&data)?, Some(text(value))));

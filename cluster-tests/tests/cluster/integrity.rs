@@ -11,6 +11,7 @@ use cluster_tests::http::Outcome;
 use cluster_tests::launch::{ADMIN_KEY, Launch};
 use cluster_tests::process;
 use cluster_tests::scenario::Scenario;
+use cluster_tests::sse::Parser;
 use cluster_tests::wait::{holds, until};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -93,22 +94,22 @@ impl Clients {
         self.stop.send_replace(true);
         let (last, refused) = self.writer.await.unwrap();
         assert!(refused.is_empty(), "{refused:?}");
-        let text = self.watch.await.unwrap();
-        let (events, end) = text.rsplit_once("event: end\ndata: ").unwrap();
-        assert!(end.contains(r#""reason":"shutdown""#), "{end}");
-        let since = events.rsplit_once("\nid: ").unwrap().1.split('\n').next().unwrap();
-        let values = |text: &str, before: &str, behind: &str| {
-            let parts = text.split(before).skip(1);
-            parts
-                .map(|part| part.split(behind).next().unwrap().parse().unwrap())
-                .collect::<Vec<usize>>()
-        };
-        let mut seen = values(events, r#""value":"#, ",");
+        let mut events: Vec<_> = Parser(self.watch.await.unwrap().into()).collect();
+        let end = events.pop().unwrap();
+        assert!(
+            end.field("event") == Some("end") && end.data().contains(r#""reason":"shutdown""#),
+            "{end:?}"
+        );
+        let since = events.iter().rev().find_map(|event| event.field("id")).unwrap();
+        let data = events.iter().map(|event| event.data().parse::<serde_json::Value>().unwrap());
+        let mut seen: Vec<_> =
+            data.filter_map(|data| Some(data["value"].as_u64()? as usize)).collect();
         assert!(!seen.is_empty() && seen.len() < last, "{} of {last}", seen.len());
         let left = (last - seen.last().unwrap()).to_string();
         let rest =
             cluster.cli(sound, &["watch", BUCKET, "count", "--since", since, "--limit", &left]);
-        seen.extend(values(&rest.stdout, "count=", "\n"));
+        let values = rest.stdout.lines().filter_map(|line| line.split_once("count="));
+        seen.extend(values.map(|(_, value)| value.parse::<usize>().unwrap()));
         seen.dedup();
         assert_eq!(seen, (1..=last).collect::<Vec<_>>());
     }

@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use super::model::{Kind, Query, Response};
 use super::{Shared, lock};
+use crate::sse::{Event, Parser};
 use crate::tls;
 use crate::wait::holds;
 
@@ -95,15 +96,13 @@ impl Viewer {
             let response = classify(self.query, status, revision, &body)?;
             return response.map_or(Ok(()), |response| accept(response, false));
         }
-        let (mut bytes, mut left) = (Vec::new(), fastrand::usize(1..=EVENTS_MAX));
+        let (mut parser, mut left) = (Parser::default(), fastrand::usize(1..=EVENTS_MAX));
         while left > 0
             && let Ok(Some(piece)) = stream.chunk().await
         {
-            bytes.extend_from_slice(&piece);
-            while let Some(end) = bytes.windows(2).position(|pair| pair == b"\n\n") {
-                let text: Vec<_> = bytes.drain(..end + 2).collect();
-                let text = String::from_utf8_lossy(&text);
-                match parse(self.query, &text).map_err(|why| format!("{why}: {text:?}"))? {
+            parser.0.extend_from_slice(&piece);
+            for event in &mut parser {
+                match parse(self.query, &event).map_err(|why| format!("{why}: {event:?}"))? {
                     Message::Event(response) => {
                         accept(response, true)?;
                         left = left.saturating_sub(1);
@@ -147,11 +146,10 @@ pub(super) fn classify(
     }
 }
 
-fn parse(query: Query, text: &str) -> Result<Message, String> {
-    let fields = |name| text.lines().filter_map(move |line| line.strip_prefix(name));
-    let data = fields("data: ").collect::<Vec<_>>().join("\n");
-    match (fields("event: ").next(), fields("id: ").next()) {
-        (None, None) if text == ":\n\n" => Ok(Message::Heartbeat),
+fn parse(query: Query, event: &Event) -> Result<Message, String> {
+    let data = event.data();
+    match (event.field("event"), event.field("id")) {
+        (None, None) if event.0 == ":\n\n" => Ok(Message::Heartbeat),
         (None, Some(id)) => {
             let revision = id.parse().map_err(|_| "the ID is no revision")?;
             Ok(Message::Event(Response { revision, body: Some(data) }))
@@ -182,7 +180,9 @@ mod tests {
 
     #[test]
     fn only_the_ends_that_the_workload_can_cause_are_accepted() {
-        let parse = |text: &str| parse(Query { lane: 0, kind: Kind::Slow, is_route: true }, text);
+        let parse = |text: &str| {
+            parse(Query { lane: 0, kind: Kind::Slow, is_route: true }, &Event(text.to_owned()))
+        };
         let end = |fields: &str| parse(&format!("event: end\ndata: {{\"end\":{fields}}}\n\n"));
         let first = parse("retry: 1000\nid: 7\ndata: 1\ndata: end\n\n");
         assert_eq!(first, Ok(Message::Event(event(7, "1\nend"))));

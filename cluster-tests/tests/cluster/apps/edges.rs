@@ -137,7 +137,7 @@ async fn a_stream_sends_the_cookie_of_its_handler() {
     let shop = Shop::start("edges-stream", Launch::of(1)).await;
     push(&shop, json!({}), "kvdb.cookie('seen', '1') kvdb.watch('k')").await;
     let events = live::Events::open(shop.cluster.at(1, "/live"), &[]).await;
-    assert!(events.0.headers()["set-cookie"].as_bytes().starts_with(b"__Host-seen=1;"));
+    assert!(events.0.response.headers()["set-cookie"].as_bytes().starts_with(b"__Host-seen=1;"));
 }
 
 /// Other processes take most of the processors' time, and scripts that run long have the lowest priority.

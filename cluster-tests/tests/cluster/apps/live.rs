@@ -1,5 +1,7 @@
 //! `kvdb.watch`.
 
+use cluster_tests::sse::Stream;
+
 use super::*;
 
 const LIVE: &str = r#"
@@ -7,38 +9,24 @@ const LIVE: &str = r#"
     kvdb.watch(prefix)
 "#;
 
-/// An open stream.
-pub(super) struct Events(pub(super) reqwest::Response, Vec<u8>);
+/// An open watch of the app at [`HOST`].
+pub(super) struct Events(pub(super) Stream);
 
 impl Events {
     pub(super) async fn open(url: String, headers: &[(&str, &str)]) -> Self {
-        let client = reqwest::Client::builder()
-            .no_proxy()
-            .tls_backend_preconfigured(cluster_tests::tls::config(None));
-        let request = client.read_timeout(TIMEOUT).build().unwrap().get(url).header("host", HOST);
-        let response =
-            headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
-        Events(response.send().await.unwrap().error_for_status().unwrap(), Vec::new())
+        Events(Stream::open(url, &[&[("host", HOST)], headers].concat()).await)
     }
 
     /// The next event but `at`, as its name and its key or reason, and the ID that it sets.
-    pub(super) async fn next(&mut self) -> (String, Option<String>) {
+    async fn next(&mut self) -> (String, Option<String>) {
         loop {
-            let Some(end) = self.1.windows(2).position(|pair| pair == b"\n\n") else {
-                self.1.extend(self.0.chunk().await.unwrap().expect("the stream goes on"));
-                continue;
-            };
-            let event = String::from_utf8(self.1.drain(..end + 2).collect()).unwrap();
-            let field =
-                |name| event.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
+            let event = self.0.next().await.expect("the stream goes on");
             let (name, data) =
-                (field("event:").unwrap(), field("data:").unwrap().parse::<Value>().unwrap());
+                (event.field("event").unwrap(), event.data().parse::<Value>().unwrap());
             if name != "at" {
                 let detail = data["key"].as_str().or(data["reason"].as_str()).unwrap_or_default();
-                return (
-                    format!("{name} {detail}").trim().to_owned(),
-                    field("id:").map(str::to_owned),
-                );
+                let id = event.field("id").map(str::to_owned);
+                return (format!("{name} {detail}").trim().to_owned(), id);
             }
         }
     }

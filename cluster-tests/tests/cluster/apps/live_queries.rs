@@ -1,5 +1,6 @@
 //! `kvdb.live`. The campaign's workload `live` checks read sets with random queries, and under faults.
 
+use cluster_tests::sse;
 use futures::{SinkExt, StreamExt};
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 use tokio_tungstenite::tungstenite::{Error, Message};
@@ -34,48 +35,35 @@ kvdb.serve({
 
 type Headers<'h> = &'h [(&'h str, &'h str)];
 
-/// An open stream of server-sent events.
+/// An open stream of a live query.
 struct Stream {
-    response: reqwest::Response,
-    unread: Vec<u8>,
+    events: sse::Stream,
     revision: u64,
 }
 
 impl Stream {
     async fn open(url: String, headers: Headers<'_>) -> Self {
-        let client = reqwest::Client::builder()
-            .no_proxy()
-            .tls_backend_preconfigured(cluster_tests::tls::config(None));
-        let request = client.build().unwrap().get(url).header("accept", "text/event-stream");
-        let request = headers.iter().fold(request, |own, (name, value)| own.header(*name, *value));
-        let response = request.send().await.unwrap();
-        assert_eq!(response.headers()["content-type"], "text/event-stream; charset=utf-8");
-        Stream { response, unread: Vec::new(), revision: 0 }
+        let headers = [&[("accept", "text/event-stream")], headers].concat();
+        let events = sse::Stream::open(url, &headers).await;
+        assert_eq!(events.response.headers()["content-type"], "text/event-stream; charset=utf-8");
+        Stream { events, revision: 0 }
     }
 
     /// The data of the next event, after `end ` if it is the last.
     async fn next(&mut self) -> String {
-        let deadline = tokio::time::Instant::now() + TIMEOUT / 2;
-        loop {
-            let Some(end) = memchr::memmem::find(&self.unread, b"\n\n") else {
-                let chunk = tokio::time::timeout_at(deadline, self.response.chunk()).await;
-                self.unread.extend(chunk.expect("no event").unwrap().expect("no end event"));
-                continue;
-            };
-            let event = String::from_utf8(self.unread.drain(..end + 2).collect()).unwrap();
-            let fields = |name| event.lines().filter_map(move |line| line.strip_prefix(name));
-            let data = fields("data: ").collect::<Vec<_>>().join("\n");
-            if let Some(id) = fields("id: ").next().map(|id| id.parse().unwrap()) {
-                assert!(id >= std::mem::replace(&mut self.revision, id), "{event}");
-                return data;
-            } else if event.starts_with("event: end") {
-                assert!(self.response.chunk().await.unwrap().is_none());
-                let end: Value = data.parse().unwrap();
-                let parts = [&end["end"], &end["status"], &end["body"]].into_iter();
-                let parts = parts.filter(|part| !part.is_null()).map(cluster_tests::watcher::text);
-                return format!("end {}", parts.collect::<Vec<_>>().join(" "));
-            }
+        let event = self.events.next().await.expect("no end event");
+        if let Some(id) = event.field("id").map(|id| id.parse().unwrap()) {
+            assert!(id >= std::mem::replace(&mut self.revision, id), "{event:?}");
+            return event.data();
         }
+        assert!(
+            event.field("event") == Some("end") && self.events.next().await.is_none(),
+            "{event:?}"
+        );
+        let end: Value = event.data().parse().unwrap();
+        let parts = [&end["end"], &end["status"], &end["body"]].into_iter();
+        let parts = parts.filter(|part| !part.is_null()).map(cluster_tests::watcher::text);
+        format!("end {}", parts.collect::<Vec<_>>().join(" "))
     }
 }
 
@@ -119,7 +107,7 @@ async fn streams_share_one_run_for_each_change_and_survive_a_failover() {
         streams.push(shop.follow("/note", &[("cookie", &cookie)], "none").await);
         shop.until_metric("kvdb_live_rerun_seconds_count", 1).await;
     }
-    assert!(streams[0].response.headers().contains_key("set-cookie"));
+    assert!(streams[0].events.response.headers().contains_key("set-cookie"));
     for (value, shown) in [("a\r\n\nevent: end\n", "a\n\nevent: end\n"), ("", ""), (" é", " é")] {
         shop.set("other", value).await;
         let revision = shop.set("note", value).await;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use cluster_tests::launch::ADMIN_KEY;
+use cluster_tests::sse::Stream;
 
-use super::live::Events;
 use super::*;
 
 const OWNERS: &str = "secret previous-secret";
@@ -307,7 +307,7 @@ async fn an_expired_token_fails_and_its_stream_ends_timed() {
     let brief = shop.ok("token create shop read,enumerate --name brief --ttl 3").stdout;
     let key = format!("Bearer {}", brief.trim());
     let url = shop.cluster.at(shop.node, "/shop/?watch&prefix=none");
-    let stream = Events::open(url, &[("authorization", &key)]).await.0;
+    let stream = Stream::open(url, &[("authorization", &key)]).await.response;
     tokio::time::timeout(TIMEOUT, stream.bytes()).await.expect("the stream ends").unwrap();
     shop.request("GET /shop/1").bearer(brief.trim()).expect(401).await;
 }
@@ -318,7 +318,7 @@ async fn a_revoked_token_fails_on_every_node_and_its_streams_end() {
     let (kim, ops) = (shop.token("kim", "logs,read,enumerate"), shop.token("ops", "monitor"));
     let open = async |node, path: &str, token: &str| {
         let key = format!("Bearer {token}");
-        Events::open(shop.cluster.at(node, path), &[("authorization", &key)]).await.0
+        Stream::open(shop.cluster.at(node, path), &[("authorization", &key)]).await.response
     };
     let mut streams = Vec::new();
     for node in shop.cluster.ids() {

@@ -4,8 +4,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use cluster_tests::launch::ADMIN_KEY;
+use cluster_tests::sse::Stream;
 
-use super::live::Events;
 use super::*;
 
 /// Clients that keep using a key at every node, and fail the test on any error.
@@ -124,7 +124,7 @@ async fn an_overlap_ends_by_itself_and_outlives_a_second_rotation_and_a_restart(
 
     shop.scenario.phase("a watch that began before the rotation ends with the overlap");
     let url = shop.cluster.at(other, "/shop/?watch");
-    let watch = Events::open(url, &[("authorization", "Bearer s")]).await.0;
+    let watch = Stream::open(url, &[("authorization", "Bearer s")]).await.response;
     shop.ok("bucket rotate shop secret --to s2 --overlap 2");
     let events = tokio::time::timeout(TIMEOUT, watch.text()).await.unwrap().unwrap();
     assert!(events.contains("revoked"), "{events}");
@@ -142,7 +142,7 @@ async fn revoking_a_previous_key_that_looks_like_a_token_ends_its_watch() {
     let key = format!("{}.{}", "a".repeat(22), "A".repeat(43));
     shop.ok(&format!("bucket change shop --secret-key {key}"));
     let header = [("authorization", &*format!("Bearer {key}"))];
-    let watch = Events::open(shop.cluster.at(1, "/shop/?watch"), &header).await.0;
+    let watch = Stream::open(shop.cluster.at(1, "/shop/?watch"), &header).await.response;
     shop.ok(&format!("bucket rotate shop secret --to s --key {key}"));
     let listed = previous(&shop, "/shop/tokens/", "s").await;
     shop.ok(&format!("token revoke shop {}", listed[0]["id"].as_str().unwrap()));
