@@ -1,9 +1,25 @@
 //! Waiting for a condition, never for luck.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Interval between two checks of a condition: well below every time that a test asserts.
-const POLL: Duration = Duration::from_millis(20);
+pub(crate) const POLL: Duration = Duration::from_millis(20);
+
+/// [`try_until`] with an expression in place of the closure. Faults need this form, because the compiler cannot prove
+/// that the future of an async closure that borrows is [`Send`].
+macro_rules! poll {
+    ($limit:expr, $check:expr) => {{
+        let deadline = std::time::Instant::now() + $limit;
+        loop {
+            let checked: Result<_, String> = async { $check }.await;
+            if checked.is_ok() || std::time::Instant::now() >= deadline {
+                break checked;
+            }
+            tokio::time::sleep($crate::wait::POLL).await;
+        }
+    }};
+}
+pub(crate) use poll;
 
 /// Waits until the check is `Ok`, and returns what it found.
 ///
@@ -25,14 +41,7 @@ pub async fn try_until<T>(
     limit: Duration,
     mut check: impl AsyncFnMut() -> Result<T, String>,
 ) -> Result<T, String> {
-    let deadline = Instant::now() + limit;
-    loop {
-        match check().await {
-            Ok(found) => return Ok(found),
-            Err(last) if Instant::now() >= deadline => return Err(last),
-            Err(_) => tokio::time::sleep(POLL).await,
-        }
-    }
+    poll!(limit, check().await)
 }
 
 /// `Ok` where the condition holds, else the reason: for the checks above.

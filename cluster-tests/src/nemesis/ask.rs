@@ -6,12 +6,11 @@
 
 use std::time::Duration;
 
-use super::until::until;
 use super::{Testbed, node};
 use crate::http::Reply;
 use crate::launch::ADMIN_KEY;
 use crate::status::Status;
-use crate::wait::holds;
+use crate::wait::{holds, poll};
 
 /// Maximum time of a change of the members on the server, and a little more.
 const CHANGE: Duration = Duration::from_secs(25);
@@ -31,7 +30,7 @@ pub(crate) async fn leader(testbed: &mut Testbed) -> Result<Status, String> {
 
 /// The same, once there is one.
 pub(super) async fn await_leader(testbed: &mut Testbed, limit: Duration) -> Result<Status, String> {
-    until!(limit, leader(testbed).await).map_err(|last| format!("{last}, within {limit:?}"))
+    poll!(limit, leader(testbed).await).map_err(|last| format!("{last}, within {limit:?}"))
 }
 
 /// Asks the leader for a change, once.
@@ -55,6 +54,6 @@ pub(super) async fn await_ready(
     id: u64,
     limit: Duration,
 ) -> Result<(), String> {
-    until!(limit, testbed.cluster.try_node_ready(id).await)
+    poll!(limit, testbed.cluster.try_node_ready(id).await)
         .map_err(|last| format!("node {id} is not ready within {limit:?}: {last}"))
 }

@@ -15,10 +15,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use super::until::until;
 use super::{Evidence, Fault, Kind, Task, Testbed, node, pick};
 use crate::lab::{Needs, Offset};
-use crate::wait::holds;
+use crate::wait::{holds, poll};
 
 /// Time between two jumps of a strobe.
 const STROBE: Duration = Duration::from_millis(100);
@@ -138,7 +137,7 @@ impl Fault for Strobe {
             self.running = Some(Flipper::start(offset, self.swing_ms * 1_000_000)?);
             let mapped = mapped(testbed, self.node)?;
             let mut values = std::collections::BTreeSet::new();
-            until!(SEEN, {
+            poll!(SEEN, {
                 values.insert(watched.get()?);
                 let both =
                     [-1, 1].iter().all(|sign| values.contains(&(sign * self.swing_ms * 1_000_000)));
@@ -195,7 +194,7 @@ async fn confirm(testbed: &mut Testbed, id: u64, seconds: i64) -> Result<String,
     if seconds <= DATE_SECONDS {
         return Ok(mapped);
     }
-    let dated = until!(SEEN, {
+    let dated = poll!(SEEN, {
         let call = testbed.cluster.http.get(testbed.cluster.at(id, "/livez"));
         let reply = call.timeout(Duration::from_secs(1)).send().await;
         let reply = reply.map_err(|failure| failure.reason)?;

@@ -9,11 +9,10 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::until::until;
 use super::{Evidence, Fault, Kind, Task, Testbed, ask, pick};
 use crate::lab::Needs;
 use crate::launch::CLUSTER_SECRET;
-use crate::wait::holds;
+use crate::wait::{holds, poll};
 
 /// Maximum time of one change, with other faults present.
 const CHANGE: Duration = Duration::from_secs(40);
@@ -122,7 +121,7 @@ impl Change {
         let Some(to) = testbed.rng.choice(others) else { return Err("there is one voter".into()) };
         let body = format!(r#"{{"to":{to}}}"#);
         ask::change(testbed, "POST", "/-/cluster/leader", &body).await?;
-        until!(CHANGE, {
+        poll!(CHANGE, {
             let now = ask::leader(testbed).await?;
             let moved = now.node_id == to && now.term > before.term;
             holds(moved, || format!("node {} leads in term {}", now.node_id, now.term))?;
@@ -195,7 +194,7 @@ async fn join(testbed: &mut Testbed) -> Result<u64, String> {
     let id = testbed.last_id;
     let place = testbed.lab.place(id)?;
     testbed.cluster.add_node_at(place, CLUSTER_SECRET);
-    let joined = until!(CHANGE, {
+    let joined = poll!(CHANGE, {
         let status = ask::leader(testbed).await?;
         let member = status.members.iter().any(|member| member.id == id);
         holds(member, || format!("node {id} has not joined"))
@@ -211,7 +210,7 @@ async fn join(testbed: &mut Testbed) -> Result<u64, String> {
 async fn promote(testbed: &mut Testbed, id: u64) -> Result<(), String> {
     let path = format!("/-/cluster/members/{id}/promote");
     // It succeeds only if the members are one set of voters with this node in it.
-    until!(CHANGE, attempt(testbed, "POST", &path).await)
+    poll!(CHANGE, attempt(testbed, "POST", &path).await)
 }
 
 /// Asks the leader for a change, and pauses if it refuses.
@@ -226,7 +225,7 @@ async fn attempt(testbed: &mut Testbed, method: &str, path: &str) -> Result<(), 
 /// Removes a member, and waits until the leader no longer lists it and the change is finished.
 pub(super) async fn remove(testbed: &mut Testbed, id: u64, limit: Duration) -> Result<(), String> {
     let path = format!("/-/cluster/members/{id}");
-    until!(limit, {
+    poll!(limit, {
         let status = ask::leader(testbed).await?;
         if status.members.iter().any(|member| member.id == id) {
             attempt(testbed, "DELETE", &path).await?;

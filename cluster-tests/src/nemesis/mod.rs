@@ -5,7 +5,7 @@
 //! draws from it.
 //!
 //! Faults share some modules: `pick` chooses nodes, `node` acts on their processes, `ask` queries the
-//! cluster, `background` runs slow work, and `until!` waits.
+//! cluster, and `background` runs slow work.
 //!
 //! Invariants:
 //! - Nothing here depends on luck: a fault that needs a state (a process is gone, a cut drops packets) waits
@@ -29,7 +29,6 @@ mod power;
 mod pressure;
 mod process;
 mod restart;
-mod until;
 
 use std::fmt;
 use std::future::Future;

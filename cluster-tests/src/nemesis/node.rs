@@ -10,8 +10,7 @@ use nix::sys::signal::{Signal, kill as send};
 use nix::unistd::Pid;
 
 use super::Testbed;
-use super::until::until;
-use crate::wait::holds;
+use crate::wait::{holds, poll};
 
 /// Maximum time for a process to be gone, or to be stopped. A process whose disk is frozen is neither until
 /// the disk is thawed.
@@ -53,7 +52,7 @@ pub(super) async fn pause(testbed: &mut Testbed, ids: &[u64]) -> Result<String, 
     for id in ids {
         let pid = pid(testbed, *id)?;
         let moves = || format!("node {id}: pid {pid} moves after SIGSTOP");
-        until!(STATE, holds(stands_still(pid), moves))?;
+        poll!(STATE, holds(stands_still(pid), moves))?;
         seen.push(format!("{id}: pid {pid} in state {}", state(pid).unwrap_or('?')));
     }
     Ok(seen.join(", "))
@@ -92,7 +91,7 @@ pub(super) async fn ended(
     id: u64,
     limit: Duration,
 ) -> Result<String, String> {
-    until!(limit, {
+    poll!(limit, {
         holds(!runs(testbed, id), || format!("node {id} runs on"))?;
         let there = testbed.cluster.ids().contains(&id);
         let status = if there { testbed.cluster.process(id).exit_status() } else { None };
@@ -143,7 +142,7 @@ async fn listens(testbed: &mut Testbed, id: u64) -> Result<(), String> {
     }
     // The same holds for a fault that has claimed the disk.
     let broken = testbed.lab.disk(id).is_ok_and(|disk| disk.is_claimed());
-    until!(
+    poll!(
         LISTENS,
         match pid(testbed, id) {
             Err(_) if broken => Ok(Ok(())),

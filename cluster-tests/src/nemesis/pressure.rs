@@ -6,12 +6,11 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-use super::until::until;
 use super::{Evidence, Fault, Kind, Task, Testbed, delay, node, pick};
 use crate::history::Goodput;
 use crate::lab::{Delayed, Needs};
 use crate::overload::Overload;
-use crate::wait::holds;
+use crate::wait::{holds, poll};
 
 /// The kind for which the nodes need host names.
 pub(crate) const SLOW_RESOLVER: &str = "slow-resolver";
@@ -112,7 +111,7 @@ impl Fault for SlowResolver {
             testbed.lab.delays()?.set(Delayed::Lookups, LOOKUP_TIME)?;
             let killed = node::kill(testbed, &self.0).await?;
             let delays = testbed.lab.delays()?;
-            until!(
+            poll!(
                 LOOKUP_TIME,
                 holds(delays.count(Delayed::Lookups)? > before, || "no lookup was delayed"
                     .to_owned())
@@ -146,7 +145,7 @@ impl Fault for SlowReads {
         Box::pin(async move {
             let delays = testbed.lab.delays()?;
             delays.set(Delayed::Reads, READ_TIME)?;
-            until!(
+            poll!(
                 4 * LOOKUP_TIME,
                 holds(delays.count(Delayed::Reads)? > 0, || "no read was delayed".to_owned())
             )

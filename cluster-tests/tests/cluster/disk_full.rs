@@ -197,16 +197,11 @@ impl Writers {
 
 /// Makes a deletion, again if need be: leadership may move meanwhile, and to delete a key twice does no harm.
 async fn until_done(call: Call) {
-    let begun = Instant::now();
-    loop {
-        let why = match call.clone().send().await {
-            Ok(reply) if reply.status < 300 || reply.status == 404 => return,
-            Ok(reply) => reply.to_string(),
-            Err(failure) => failure.reason,
-        };
-        assert!(begun.elapsed() < PATIENCE, "a deletion is not taken: {why}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    let delete = async move || {
+        let reply = call.clone().send().await.map_err(|failure| failure.reason)?;
+        holds(reply.status < 300 || reply.status == 404, || reply.to_string())
+    };
+    wait::until("a deletion", PATIENCE, delete).await;
 }
 
 /// Deletes keys of a bucket, one by one or by transactions.

@@ -1,12 +1,14 @@
 //! Limits of requests per second: the refusals, and the headers that tell the limit.
 
 use std::net::IpAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use cluster_tests::cluster::Cluster;
 use cluster_tests::http::{Call, Http, Reply};
 use cluster_tests::launch::Launch;
 use cluster_tests::scenario::Scenario;
+use cluster_tests::wait;
+use tokio::task::JoinSet;
 
 /// Limits of a node per second, for a bucket and for a client: the latter is far more than the test uses.
 const OF_BUCKET: usize = 2;
@@ -32,7 +34,7 @@ async fn who_asks_too_often_is_refused_by_that_node_for_a_while_timed() {
         call.header("accept", "application/json")
     };
     told(&write(follower, "busy").expect(200).await, OF_BUCKET, "1");
-    let refused = until(429, OF_BUCKET * 2, || write(follower, "busy")).await;
+    let refused = burst(429, OF_BUCKET * 2, || write(follower, "busy")).await;
     check_refused(&refused, OF_BUCKET);
     assert_eq!(refused.header("x-kvdb-applied"), Some("no"), "{refused}");
 
@@ -40,7 +42,7 @@ async fn who_asks_too_often_is_refused_by_that_node_for_a_while_timed() {
     // Calls that the follower forwarded were counted there, and not again.
     told(&write(leader, "busy").expect(200).await, OF_BUCKET, "1");
     told(&write(follower, "quiet").expect(200).await, OF_BUCKET, "1");
-    until(200, 1, || write(follower, "busy")).await;
+    burst(200, 1, || write(follower, "busy")).await;
 
     scenario.phase("a client that asks too often");
     check_client(&cluster, follower).await;
@@ -52,27 +54,21 @@ async fn check_client(cluster: &Cluster, id: u64) {
     let url = cluster.at(id, "/-/cluster");
     let ask = |http: &Http| http.get(url.clone()).header("accept", "application/json");
     told(&ask(&busy).expect(200).await, OF_CLIENT, "99");
-    check_refused(&until(429, OF_CLIENT * 2, || ask(&busy)).await, OF_CLIENT);
+    check_refused(&burst(429, OF_CLIENT * 2, || ask(&busy)).await, OF_CLIENT);
     told(&ask(&quiet).expect(200).await, OF_CLIENT, "99");
     let alive = busy.get(cluster.at(id, "/livez")).expect(200).await;
     assert_eq!(alive.header("x-ratelimit-limit"), None, "who watches over a node may ask");
-    until(200, 1, || ask(&busy)).await;
+    burst(200, 1, || ask(&busy)).await;
 }
 
 /// Repeats this many simultaneous calls until an answer has this status.
-async fn until(status: u16, calls: usize, call: impl Fn() -> Call) -> Reply {
-    let started = Instant::now();
-    loop {
-        let replies: Vec<_> = (0..calls).map(|_| tokio::spawn(call().send())).collect();
-        for reply in replies {
-            let reply = reply.await.unwrap().unwrap();
-            if reply.status == status {
-                return reply;
-            }
-        }
-        assert!(started.elapsed() < LIMIT, "no {status} within {LIMIT:?}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+async fn burst(status: u16, calls: usize, call: impl Fn() -> Call) -> Reply {
+    wait::until(&format!("status {status}"), LIMIT, async || {
+        let replies: JoinSet<_> = (0..calls).map(|_| call().send()).collect();
+        let mut replies = replies.join_all().await.into_iter().map(Result::unwrap);
+        replies.find(|reply| reply.status == status).ok_or_else(String::new)
+    })
+    .await
 }
 
 /// Checks that the answer tells the limit, and the rest of it.

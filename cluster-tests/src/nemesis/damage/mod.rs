@@ -25,10 +25,9 @@ use std::time::{Duration, Instant};
 use self::files::{Found, Sort};
 use self::outcome::Outcome;
 use super::membership;
-use super::until::until;
 use super::{Evidence, Fault, Kind, Task, Testbed, ask, node, pick};
 use crate::lab::Needs;
-use crate::wait::holds;
+use crate::wait::{holds, poll};
 
 /// Maximum time until all nodes are ready, before one is damaged.
 const HEALTHY: Duration = Duration::from_secs(30);
@@ -233,7 +232,7 @@ impl Fault for Damage {
 
 /// Waits until all nodes are ready, and all of them vote.
 async fn healthy(testbed: &mut Testbed, id: u64) -> Result<(), String> {
-    until!(HEALTHY, {
+    poll!(HEALTHY, {
         let nodes = testbed.cluster.ids();
         for id in &nodes {
             holds(node::runs(testbed, *id), || format!("node {id} has exited"))?;

@@ -4,9 +4,8 @@ use std::fmt;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::nemesis::until::until;
 use crate::nemesis::{Testbed, node};
-use crate::wait::holds;
+use crate::wait::{holds, poll};
 
 /// Maximum time until a node is ready or has exited.
 const DECIDE: Duration = Duration::from_secs(12);
@@ -43,7 +42,7 @@ impl fmt::Display for Outcome {
 /// Watches a node after its start until it has exited, or serves and has read all its data: a damaged block
 /// may be one that the start does not read.
 pub(super) async fn watch(testbed: &mut Testbed, id: u64, log_before: u64) -> Outcome {
-    let ready = until!(DECIDE, {
+    let ready = poll!(DECIDE, {
         if !node::runs(testbed, id) {
             return Ok(false);
         }
@@ -96,7 +95,7 @@ fn log_since(path: &Path, before: u64) -> String {
 
 /// Reads all keys of all open buckets, from the node itself.
 async fn read_all(testbed: &mut Testbed, id: u64) -> Result<(), String> {
-    let digest = until!(READ, testbed.cluster.try_digest(id).await)?;
+    let digest = poll!(READ, testbed.cluster.try_digest(id).await)?;
     for bucket in digest.buckets.iter().filter(|bucket| bucket.keys > 0) {
         let mut start = String::new();
         for _ in 0..PAGES_MAX {
@@ -118,7 +117,7 @@ async fn read_page(
     start: &str,
 ) -> Result<Option<String>, String> {
     let path = format!("/{bucket}/?values=true&format=json&limit={PAGE}&start={start}");
-    let reply = until!(READ, {
+    let reply = poll!(READ, {
         holds(node::runs(testbed, id), || "it exited while it was read".to_owned())?;
         let reply = testbed.cluster.http.get(testbed.cluster.at(id, &path)).send().await;
         let reply = reply.map_err(|failure| failure.reason)?;

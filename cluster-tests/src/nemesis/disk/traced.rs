@@ -15,9 +15,8 @@ use std::time::Duration;
 use tempfile::NamedTempFile;
 
 use crate::lab::shell;
-use crate::nemesis::until::until;
 use crate::nemesis::{Evidence, Fault, Task, Testbed, node};
-use crate::wait::holds;
+use crate::wait::{holds, poll};
 
 /// Maximum time to attach.
 const ATTACHED: Duration = Duration::from_secs(5);
@@ -102,8 +101,8 @@ impl Fault for Traced {
         Box::pin(async move {
             let pid = node::pid(testbed, self.id)?;
             let tracer = self.tracer.insert(Tracer::attach(pid, self.injection)?);
-            until!(ATTACHED, tracer.has(pid))?;
-            let met = until!(MET, tracer.met(self.injection.mark()))?;
+            poll!(ATTACHED, tracer.has(pid))?;
+            let met = poll!(MET, tracer.met(self.injection.mark()))?;
             if self.injection == Injection::FailOnce {
                 tracer.detach().await?;
             }
@@ -134,7 +133,7 @@ impl Fault for Traced {
 /// Returns true if a node shows that its log and its state still work, by applying entries that it did not have yet.
 async fn applies(testbed: &mut Testbed, id: u64) -> bool {
     let mut last = None;
-    let applied = until!(EXITS, {
+    let applied = poll!(EXITS, {
         if !node::runs(testbed, id) {
             return Ok(false);
         }
@@ -191,7 +190,7 @@ impl Tracer {
         }
         // The kernel detaches a tracer that is killed. After SIGINT, strace can wait for ever for a thread that is exiting.
         self.child.kill().map_err(|e| format!("strace: {e}"))?;
-        until!(
+        poll!(
             DETACHED,
             match self.child.try_wait() {
                 Ok(Some(_)) => Ok(()),

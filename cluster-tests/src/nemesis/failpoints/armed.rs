@@ -6,8 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::nemesis::Testbed;
-use crate::nemesis::until::until;
-use crate::wait::holds;
+use crate::wait::{holds, poll};
 
 /// Maximum time until a node reaches a point.
 const REACHED: Duration = Duration::from_secs(10);
@@ -37,7 +36,7 @@ impl Armed {
     /// Waits until the node has reached an armed point.
     pub(super) async fn reached(&self, id: u64, point: &'static str) -> Result<(), String> {
         let file = self.0.get(&(id, point)).ok_or("it is not armed")?.with_extension("reached");
-        until!(REACHED, holds(file.exists(), || format!("node {id} did not reach {point}")))
+        poll!(REACHED, holds(file.exists(), || format!("node {id} did not reach {point}")))
     }
 
     /// Returns true if the point was reached.

@@ -13,11 +13,10 @@ use armed::Armed;
 pub(super) use orderings::ORDERINGS;
 pub(crate) use orderings::{LEFT_JOINT, STALE_CONFIRMATION, UNSYNCED_ACK};
 
-use super::until::until;
 use super::{Evidence, Fault, Kind, Task, Testbed, ask, node, pick};
 use crate::lab::Needs;
 use crate::launch::ADMIN_KEY;
-use crate::wait::holds;
+use crate::wait::{holds, poll};
 
 /// Maximum time until the load has moved the log far enough.
 const LOAD: Duration = Duration::from_secs(12);
@@ -134,7 +133,7 @@ fn follower(testbed: &mut Testbed, leader: u64) -> Result<u64, String> {
 async fn outlast_log(testbed: &mut Testbed, id: u64) -> Result<(), String> {
     node::kill(testbed, &[id]).await?;
     let needed = ask::leader(testbed).await?.last_log_index.map(|last| last + 1);
-    until!(LOAD, {
+    poll!(LOAD, {
         let purged = ask::leader(testbed).await?.purged_index;
         holds(purged > needed, || format!("the log is purged up to {purged:?}, not {needed:?}"))
     })

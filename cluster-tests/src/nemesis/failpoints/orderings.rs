@@ -10,9 +10,8 @@ use super::armed::Armed;
 use super::{LOAD, follower};
 use crate::lab::Needs;
 use crate::launch::ADMIN_KEY;
-use crate::nemesis::until::until;
 use crate::nemesis::{Evidence, Fault, Kind, Task, Testbed, ask, membership, network, node, pick};
-use crate::wait::holds;
+use crate::wait::{holds, poll};
 
 /// The trouble of a leader that serves a linearizable read while it is cut off.
 pub(crate) const STALE_CONFIRMATION: &str = "served a read without a quorum";
@@ -97,7 +96,7 @@ impl Ordering {
         }
         self.armed.arm(testbed, old, "append-response", "pause")?;
         self.armed.reached(old, "append-response").await?;
-        until!(LOAD, {
+        poll!(LOAD, {
             let status = testbed.cluster.try_status(old).await?;
             holds(status.last_log_index > status.committed_index, || "all is committed".to_owned())
         })?;
@@ -110,7 +109,7 @@ impl Ordering {
             .insert(network::isolate(old, testbed.cluster.others(old)))
             .install(testbed)
             .await?;
-        let new = until!(membership::LEADER, {
+        let new = poll!(membership::LEADER, {
             let new = ask::leader(testbed).await?.node_id;
             holds(new != old, || format!("node {old} still leads")).map(|()| new)
         })?;
@@ -153,7 +152,7 @@ impl Ordering {
             cluster.http.post(cluster.at(old, "/-/cluster/leader"), format!(r#"{{"to":{new}}}"#));
         // The old leader cannot respond to this while the fault lasts.
         let _transfer = JoinSet::from_iter([transfer.bearer(ADMIN_KEY).send()]);
-        let new = until!(membership::LEADER, {
+        let new = poll!(membership::LEADER, {
             let new = ask::leader(testbed).await?.node_id;
             holds(new != old, || format!("node {old} still leads")).map(|()| new)
         })?;
@@ -179,14 +178,14 @@ impl Ordering {
         }
         self.armed.reached(slow, "before-log-write").await?;
         let written = testbed.cluster.try_status(leader).await?.last_log_index.unwrap_or(0);
-        until!(LOAD, {
+        poll!(LOAD, {
             let last = testbed.cluster.try_status(leader).await?.last_log_index;
             holds(last > Some(written + BEYOND_KEPT), || format!("the log ends at {last:?}"))
         })?;
         self.armed.arm(testbed, leader, "before-proposal", "pause")?;
         sleep(SETTLE).await;
         let last = testbed.cluster.try_status(leader).await?.last_log_index;
-        until!(LOAD, {
+        poll!(LOAD, {
             let committed = testbed.cluster.try_status(slow).await?.committed_index;
             holds(committed >= last, || {
                 format!("node {slow} has committed {committed:?} of {last:?}")
@@ -221,7 +220,7 @@ impl Ordering {
         self.armed.disarm_all();
         node::kill(testbed, &[old]).await?;
         node::start(testbed, &[old]).await?;
-        let finished = until!(membership::LEADER, {
+        let finished = poll!(membership::LEADER, {
             let voters = ask::leader(testbed).await?.ids("voter");
             holds(!voters.contains(&added), || format!("the voters are {voters:?}"))
         });
@@ -235,7 +234,7 @@ impl Ordering {
 /// Waits until a follower has acknowledged all entries that the leader has now.
 async fn caught_up(testbed: &mut Testbed, leader: u64, follower: u64) -> Result<(), String> {
     let last = testbed.cluster.try_status(leader).await?.last_log_index.unwrap_or(0);
-    until!(LOAD, {
+    poll!(LOAD, {
         let index = acknowledged(testbed, leader, follower).await?;
         holds(index >= last, || format!("node {follower} has acknowledged {index} of {last}"))
     })
