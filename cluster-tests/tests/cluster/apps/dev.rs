@@ -3,8 +3,8 @@
 use cluster_tests::http::Http;
 use cluster_tests::wait::{holds, until};
 
-use super::project::{Project, Running};
 use super::*;
+use crate::project::{Project, Running};
 
 struct Dev {
     process: Running,

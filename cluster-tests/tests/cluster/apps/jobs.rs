@@ -2,8 +2,8 @@
 
 use cluster_tests::place::Place;
 
-use super::project::Project;
 use super::*;
+use crate::project::Project;
 
 const COUNT: (&str, &str) = ("count", "kvdb.incr(kvdb.job.args or 'runs')");
 const APPEND: (&str, &str) =

@@ -433,7 +433,7 @@ async fn a_websocket_carries_the_responses_and_other_origins_get_no_credentials(
 
 #[test]
 fn a_test_follows_a_route_or_a_script() {
-    let project = project::Project::new("live-in-tests");
+    let project = crate::project::Project::new("live-in-tests");
     project.write("app.toml", "main = 'api'\n[callable]\ntop = {readonly = true}");
     project.write("scripts/api.luau", APP);
     project.write(

@@ -1,6 +1,7 @@
 //! Passwords and secrets.
 
 use std::collections::BTreeMap;
+use std::process::Command;
 
 use tokio::task::JoinSet;
 

@@ -1,7 +1,7 @@
 //! `kvdb logs`.
 
-use super::project::Running;
 use super::*;
+use crate::project::Running;
 
 const NOISY: &str = r#"
     print(kvdb.var.say)

@@ -3,8 +3,8 @@
 use cluster_tests::receiver::Receiver;
 use cluster_tests::tools::sized;
 
-use super::console::Console;
 use super::*;
+use crate::console::Console;
 
 /// It has characters that JSON, forms and URLs each escape.
 const MARKER: &str = "Zq7vK2xW9p+/&\"Lm4Tb8RcY3dHs6";

@@ -1,6 +1,5 @@
 //! Apps: pushes, requests, logins, live pages, copies, the examples, and the tools of their authors.
 
-mod console;
 mod copies;
 mod dev;
 mod dry_run;
@@ -8,19 +7,14 @@ mod edges;
 mod examples;
 mod fetches;
 mod folder;
-mod indexes;
 mod jobs;
 mod live;
 mod live_queries;
-mod load;
 mod logins;
 mod logs;
 mod marker;
-mod migrations;
 mod project;
 mod push;
-mod roles;
-mod rotation;
 mod runner;
 mod same_on_all_nodes;
 mod sends;
@@ -30,8 +24,6 @@ mod two_users;
 mod web;
 
 use std::fs;
-use std::path::PathBuf;
-use std::process::Command;
 use std::time::Duration;
 
 use cluster_tests::cli::Cli;
@@ -42,43 +34,19 @@ use cluster_tests::scenario::Scenario;
 use cluster_tests::wait::{holds, until};
 use serde_json::{Value, json};
 
-const HOST: &str = "shop.test";
-const TIMEOUT: Duration = Duration::from_secs(30);
+use crate::shop::{Shop, TIMEOUT, noise, revision};
 
-/// A cluster with the private bucket `shop`, whose secret key is `s`.
-struct Shop {
-    cluster: Cluster,
-    /// The node that requests go to: a follower, if there is one.
-    node: u64,
-    scenario: Scenario,
-}
+const HOST: &str = "shop.test";
 
 impl Shop {
-    async fn start(name: &'static str, launch: Launch) -> Self {
-        let scenario = Scenario::begin(name);
-        let mut cluster = launch.start(&scenario).await;
-        let node = cluster.followers().await.first().copied().unwrap_or(1);
-        cluster.create_bucket(node, "shop", "secret_key=s&write_key=w&read_key=r").await;
-        Shop { cluster, node, scenario }
-    }
-
     /// Binds [`HOST`], and waits until all nodes know it.
     async fn bind(&self) {
         self.ok(&format!("host add {HOST} shop"));
         self.cluster.agree().await;
     }
 
-    fn request(&self, line: &str) -> Call {
-        let (method, path) = line.split_once(' ').unwrap();
-        self.cluster.http.call(method, self.cluster.at(self.node, path))
-    }
-
     fn on_host(&self, line: &str) -> Call {
         self.request(line).header("host", HOST)
-    }
-
-    fn push(&self, app: &Value) -> Call {
-        self.request("PUT /-/buckets/shop/app").bearer("s").body(app.to_string())
     }
 
     /// Pushes an app with one script.
@@ -88,45 +56,8 @@ impl Shop {
         self.push(&app).expect(200).await;
     }
 
-    /// Pushes private scripts, and a `main` with a POST route for each path.
-    async fn push_jobs(
-        &self,
-        mut config: Value,
-        scripts: &[(&str, &str)],
-        routes: &[(&str, &str)],
-    ) {
-        let routes: String = routes
-            .iter()
-            .map(|(path, body)| format!("['POST /{path}'] = function() {body} end,\n"))
-            .collect();
-        let main = format!("kvdb.serve({{{routes}}})");
-        let scripts: Value = scripts
-            .iter()
-            .copied()
-            .chain([("api", &*main)])
-            .map(|(name, source)| (name, json!({"source": source})))
-            .collect();
-        config["main"] = json!("api");
-        self.push(&json!({"config": config, "scripts": scripts, "files": {}})).expect(200).await;
-    }
-
     async fn post(&self, route: &str) -> Reply {
         self.request(&format!("POST /~shop/{route}")).must(TIMEOUT).await
-    }
-
-    /// Waits until a path has a text in its response, and returns that.
-    async fn shows(&self, path: &str, text: &str) -> String {
-        until(&format!("{text} at {path}"), TIMEOUT, async || {
-            let reply = self
-                .request(&format!("GET {path}"))
-                .bearer("s")
-                .send()
-                .await
-                .map_err(|failure| failure.reason)?;
-            holds(reply.status == 200 && reply.text().contains(text), || reply.to_string())
-                .map(|()| reply.text())
-        })
-        .await
     }
 
     /// Waits until so many jobs are left, and returns all keys.
@@ -134,46 +65,6 @@ impl Shop {
         self.shows("/-/buckets/shop/scheduler", &format!("\"jobs\":{jobs},")).await;
         self.shows("/shop/?values", "").await.trim_end().replace('\n', " ")
     }
-
-    /// Creates a named token: of the cluster, or of the bucket.
-    fn token(&self, name: &str, permissions: &str) -> String {
-        let is_of_cluster = ["monitor", "backup", "operate"].contains(&permissions);
-        let command = if is_of_cluster { "cluster token create" } else { "token create shop" };
-        self.ok(&format!("{command} {permissions} --name {name} --ttl 1h")).stdout.trim().to_owned()
-    }
-
-    /// The lines of all nodes' logs that have a text.
-    fn logged(&self, text: &str) -> Vec<String> {
-        let read = |id| fs::read_to_string(self.cluster.log(id)).unwrap();
-        let logs: String = self.cluster.ids().into_iter().map(read).collect();
-        logs.lines().filter(|line| line.contains(text)).map(str::to_owned).collect()
-    }
-
-    async fn revision(&self) -> u64 {
-        revision(&self.request("GET /shop?policy").bearer("s").expect(200).await)
-    }
-
-    fn path(&self, name: &str) -> PathBuf {
-        self.scenario.dir().join(name)
-    }
-
-    fn write(&self, name: &str, content: impl AsRef<[u8]>) {
-        fs::create_dir_all(self.path(name).parent().unwrap()).unwrap();
-        fs::write(self.path(name), content).unwrap();
-    }
-}
-
-impl Cli for Shop {
-    fn kvdb(&self, line: &str) -> Command {
-        let mut command = self.cluster.command(self.node);
-        command.args(line.split(' ')).current_dir(self.scenario.dir());
-        command.env("KVDB_KEY", "s").env("TMPDIR", self.scenario.dir());
-        command
-    }
-}
-
-fn revision(reply: &Reply) -> u64 {
-    reply.header("x-kvdb-revision").unwrap().parse().unwrap()
 }
 
 fn headers<'r>(reply: &'r Reply, name: &str) -> Vec<&'r str> {
@@ -183,10 +74,4 @@ fn headers<'r>(reply: &'r Reply, name: &str) -> Vec<&'r str> {
 /// The cookie of a response, as a browser sends it back.
 fn cookie(reply: &Reply) -> &str {
     reply.header("set-cookie").unwrap().split(';').next().unwrap()
-}
-
-fn noise(seed: u64, bytes: usize) -> Vec<u8> {
-    let mut content = vec![0; bytes];
-    fastrand::Rng::with_seed(seed).fill(&mut content);
-    content
 }

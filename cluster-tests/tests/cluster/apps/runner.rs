@@ -1,7 +1,7 @@
 //! `kvdb test`.
 
-use super::project::{Project, Running};
 use super::*;
+use crate::project::{Project, Running};
 
 const API: &str = r#"
 kvdb.serve({

@@ -2,8 +2,8 @@
 
 use std::io::Read;
 
-use super::project::Project;
 use super::*;
+use crate::project::Project;
 
 const MAIN: &str = r#"kvdb.serve({
   ["GET /own"] = function() kvdb.status = 404 kvdb.header["content-type"] = "text/html" kvdb.print("own") end,

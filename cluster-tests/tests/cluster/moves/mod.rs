@@ -27,6 +27,8 @@ use cluster_tests::wait::{self, holds};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+use crate::shop::revision;
+
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A cluster, and the node that a test uses: a follower, if there is one.
@@ -254,8 +256,4 @@ fn move_to(target: &Side, options: &str) -> String {
 
 fn signal(child: &Child, signal: Signal) {
     kill(Pid::from_raw(child.id().try_into().unwrap()), signal).unwrap();
-}
-
-fn revision(reply: &Reply) -> u64 {
-    reply.header("x-kvdb-revision").unwrap().parse().unwrap()
 }

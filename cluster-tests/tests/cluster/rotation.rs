@@ -3,10 +3,15 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use cluster_tests::launch::ADMIN_KEY;
+use cluster_tests::cli::Cli;
+use cluster_tests::cluster::Cluster;
+use cluster_tests::http::Call;
+use cluster_tests::launch::{ADMIN_KEY, Launch};
 use cluster_tests::sse::Stream;
+use cluster_tests::wait::{holds, until};
+use serde_json::Value;
 
-use super::*;
+use crate::shop::{Shop, TIMEOUT};
 
 /// Clients that keep using a key at every node, and fail the test on any error.
 #[derive(Default)]

@@ -1,13 +1,16 @@
 //! The server of `kvdb console`. Its page is tested in `outside/console`.
 
+use std::path::PathBuf;
 use std::process::Command;
 
-use cluster_tests::http::Http;
+use cluster_tests::http::{Call, Http};
+use cluster_tests::launch::Launch;
+use cluster_tests::wait::{holds, until};
 
-use super::project::{Project, Running};
-use super::*;
+use crate::project::{Project, Running};
+use crate::shop::{Shop, TIMEOUT};
 
-pub(super) struct Console {
+pub(crate) struct Console {
     process: Running,
     origin: String,
     token: String,
@@ -22,7 +25,7 @@ impl Console {
         Console { process, origin: origin.to_owned(), token: token.to_owned() }
     }
 
-    pub(super) async fn of(shop: &Shop, node: u64) -> Self {
+    pub(crate) async fn of(shop: &Shop, node: u64) -> Self {
         let mut command = shop.cluster.command(node);
         Self::start(
             command.args(["console", "--key", "s"]),
@@ -35,7 +38,7 @@ impl Console {
         Http::default().call(method, format!("{}{path}", self.origin))
     }
 
-    pub(super) fn call(&self, method: &str, path: &str) -> Call {
+    pub(crate) fn call(&self, method: &str, path: &str) -> Call {
         self.without_token(method, path).header("x-kvdb-console", &self.token)
     }
 }

@@ -2,10 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use cluster_tests::launch::ADMIN_KEY;
+use cluster_tests::cli::Cli;
+use cluster_tests::cluster::Cluster;
+use cluster_tests::http::Reply;
+use cluster_tests::launch::{ADMIN_KEY, Launch};
+use cluster_tests::scenario::Scenario;
 use cluster_tests::sse::Stream;
+use cluster_tests::wait::{holds, until};
+use serde_json::Value;
 
-use super::*;
+use crate::shop::{Shop, TIMEOUT, noise};
 
 const OWNERS: &str = "secret previous-secret";
 const ADMINS: &str = "admin previous-admin";

@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use cluster_tests::cli::Cli;
+use cluster_tests::launch::Launch;
 use cluster_tests::wait::{holds, until};
+use serde_json::{Value, json};
 
-use super::project::Running;
-use super::*;
+use crate::project::Running;
+use crate::shop::{Shop, TIMEOUT};
 
 const TABLE: &str = "key,value\napple,3\nJosé,\"a, \"\"b\"\"; c\"\n007,\"two\nlines\"\nempty,\n";
 

@@ -1,16 +1,18 @@
 //! Indexes through every interface, at a follower: builds, queries, pushes and copies.
 
+mod migrations;
+
 use cluster_tests::cli::Cli;
 use cluster_tests::launch::{CLUSTER_SECRET, Launch};
 use serde_json::{Value, json};
 
-use super::{Shop, TIMEOUT};
+use crate::shop::{Shop, TIMEOUT};
 
 const INDEXES: &str = "/-/buckets/shop/indexes/";
 
 impl Shop {
     /// Writes `order:N`, where `n` is N, `total` is N × 7919 mod 1000, and `state` is N mod 3.
-    pub(super) async fn write_orders(&self, count: u64) {
+    async fn write_orders(&self, count: u64) {
         let set = |n: u64| {
             let order = json!({"n": n, "total": n * 7919 % 1000, "state": n % 3});
             json!({"set": format!("order:{n:05}"), "value": order.to_string()})

@@ -4,7 +4,7 @@ use cluster_tests::cli::Cli;
 use cluster_tests::launch::Launch;
 use serde_json::{Value, json};
 
-use super::Shop;
+use crate::shop::Shop;
 
 const ADD: &str = "
 local order = kvdb.json.get(kvdb.var.key)
