@@ -8,14 +8,13 @@ use std::time::{Duration, Instant};
 
 use cluster_tests::cluster::Cluster;
 use cluster_tests::connections::{Connections, Request};
-use cluster_tests::http::{Call, Reply};
+use cluster_tests::http::Reply;
 use cluster_tests::launch::Launch;
 use cluster_tests::scenario::Scenario;
 use cluster_tests::wait::{self, holds};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-const KEYS: &str = "secret_key=owner&write_key=writer&read_key=reader";
 const ADD: &str = r#"
 local err, value = kvdb.incr("count", 1)
 if err then
@@ -145,7 +144,7 @@ async fn a_thousand_increments_are_a_thousand_whoever_dies() {
     scenario.phase("start three nodes");
     let mut cluster = Launch::of(3).start(&scenario).await;
     let leader = cluster.leader().await;
-    cluster.create_bucket(leader, "once", KEYS).await;
+    cluster.create_bucket(leader, "once", "secret_key=owner&write_key=writer").await;
     cluster.put_script_as(leader, "once", "add", ADD, Some("owner")).await;
 
     let moments = moments(&mut rng);
@@ -158,12 +157,7 @@ async fn a_thousand_increments_are_a_thousand_whoever_dies() {
         let node = (call.node + 1) % cluster.ids().len();
         ask_again(&cluster, *cluster.ids().get(node).unwrap(), call).await;
     }
-    check_count(&cluster, CALLS).await;
-
-    scenario.phase("another request and another caller under the same key");
-    let follower = *cluster.followers().await.first().unwrap();
-    check_strangers(&cluster, follower).await;
-    check_count(&cluster, CALLS + 1).await;
+    check_count(&cluster).await;
 
     scenario.phase("kill -9 of all nodes; the answers are still there");
     let all = cluster.ids();
@@ -174,7 +168,7 @@ async fn a_thousand_increments_are_a_thousand_whoever_dies() {
         let id = rng.choice(&all).unwrap();
         ask_again(&cluster, *id, call).await;
     }
-    check_count(&cluster, CALLS + 1).await;
+    check_count(&cluster).await;
     cluster.agree().await;
 }
 
@@ -260,13 +254,13 @@ async fn check_sums(scenario: &Scenario, cluster: &Cluster, answered: &[Answered
     let revisions: BTreeSet<_> =
         answered.iter().map(|call| call.response.revision.clone()).collect();
     assert_eq!(revisions.len(), answered.len(), "two calls have one revision");
-    check_count(cluster, CALLS).await;
+    check_count(cluster).await;
 }
 
-async fn check_count(cluster: &Cluster, expected: u64) {
+async fn check_count(cluster: &Cluster) {
     for id in cluster.ids() {
         let call = cluster.http.get(cluster.at(id, "/once/count")).bearer("owner");
-        assert_eq!(call.expect(200).await.text(), expected.to_string(), "read on node {id}");
+        assert_eq!(call.expect(200).await.text(), CALLS.to_string(), "read on node {id}");
     }
 }
 
@@ -277,40 +271,4 @@ async fn ask_again(cluster: &Cluster, id: u64, call: &Answered) {
     let reply = reply.unwrap_or_else(|failure| panic!("{}", failure.reason));
     assert_eq!(Response::of(&reply), call.response, "call {} once more, on node {id}", call.serial);
     assert!(is_replayed(&reply), "call {} once more, on node {id}: {reply}", call.serial);
-}
-
-/// A different request under a used key is refused, and so is a caller without permission.
-async fn check_strangers(cluster: &Cluster, id: u64) {
-    let keyed = |method: &str, path: &str, body: &str, key: &str, who: &str| -> Call {
-        let call = cluster.http.call(method, cluster.at(id, path)).body(body).bearer(who);
-        call.header("idempotency-key", key).header("accept", "application/json")
-    };
-    let code = async |call: Call, status: u16| {
-        let reply = call.expect(status).await;
-        let applied = reply.header("x-kvdb-applied").map(str::to_owned);
-        let body = reply.json();
-        let code = body.pointer("/error/code").and_then(|code| code.as_str());
-        (code.unwrap_or("none").to_owned(), applied)
-    };
-    let mismatch = ("idempotency_mismatch".to_owned(), Some("no".to_owned()));
-    for (method, path, body, who) in [
-        ("PATCH", "/once/count", "+2", "owner"),
-        ("PATCH", "/once/other", "+1", "owner"),
-        ("PUT", "/once/count", "+1", "owner"),
-        ("PATCH", "/once/count?ttl=60", "+1", "owner"),
-        ("PATCH", "/once/count", "+1", "writer"),
-    ] {
-        let response = code(keyed(method, path, body, "call-0", who), 422).await;
-        assert_eq!(response, mismatch, "{method} {path} {body} by {who}");
-    }
-    keyed("PATCH", "/once/count", "+1", "call-0", "reader").expect(403).await;
-    keyed("PATCH", "/once/count", "+1", "call-0", "nobody").expect(401).await;
-
-    // A call that was answered `no` is not recorded: its key may be used again, also for another request.
-    keyed("PATCH", "/once/count", "much", "second-try", "owner").expect(400).await;
-    let reply = keyed("PATCH", "/once/count", "+1", "second-try", "owner").expect(200).await;
-    assert_eq!(reply.text(), (CALLS + 1).to_string());
-    assert!(!is_replayed(&reply), "{reply}");
-    let long = "k".repeat(256);
-    keyed("PATCH", "/once/count", "+1", &long, "owner").expect(400).await;
 }

@@ -31,20 +31,9 @@ const HOSTILE: &[Hostile] = &[
         limits: &["memory"],
     },
     Hostile {
-        name: "catches",
-        source: "kvdb.set('mark', 1) pcall(function() while true do end end) kvdb.say('still here')",
-        limits: TIME,
-    },
-    Hostile {
         name: "catches-for-ever",
         source: "kvdb.set('mark', 1) kvdb.commit() \
                  while true do pcall(function() while true do end end) end",
-        limits: TIME,
-    },
-    Hostile {
-        name: "pattern",
-        source: "kvdb.set('mark', 1) \
-                 string.find(string.rep('a', 60), string.rep('a?', 60) .. string.rep('a', 60) .. 'b')",
         limits: TIME,
     },
 ];

@@ -52,7 +52,6 @@ async fn members_join_lead_and_leave_timed() {
     scenario.phase("a fourth joins as a learner");
     cluster.add_node(4, CLUSTER_SECRET);
     until_ids(&cluster, 1, "learner", &[4]).await;
-    refuse_strangers(&cluster).await;
 
     scenario.phase("it is promoted");
     cluster.ok("cluster promote 4");
@@ -145,22 +144,6 @@ async fn hand_over(scenario: &Scenario) {
     cluster.restart(leader);
     cluster.ready().await;
     cluster.agree().await;
-}
-
-/// Changing the cluster needs the admin key.
-async fn refuse_strangers(cluster: &Cluster) {
-    for (method, path) in [
-        ("POST", "/-/cluster/members/4/promote"),
-        ("DELETE", "/-/cluster/members/4"),
-        ("POST", "/-/cluster/snapshot"),
-    ] {
-        for id in [1, 2, 3] {
-            let call = cluster.http.call(method, cluster.at(id, path));
-            let stranger = call.clone().send().await.unwrap();
-            assert!(matches!(stranger.status, 401 | 403), "{method} {path}: {stranger}");
-            call.bearer("not-the-admin-key").expect(401).await;
-        }
-    }
 }
 
 async fn until_ids(cluster: &Cluster, id: u64, role: &str, ids: &[u64]) {

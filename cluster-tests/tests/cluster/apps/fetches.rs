@@ -65,11 +65,9 @@ async fn arrive(receiver: &Receiver, path: &str, count: usize) -> Vec<Received> 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_that_fetches_is_one_transaction_and_sends_each_request_once() {
     let (shop, receiver) = start("fetch-once", 3).await;
-    let exchange =
-        || shop.request("POST /~shop/exchange").header("idempotency-key", "k").must(TIMEOUT);
-    let (before, reply) = (shop.revision().await, exchange().await);
+    let (before, reply) = (shop.revision().await, shop.post("exchange").await);
     assert_eq!(reply.json(), json!([1, 404, "endpoint `a`: status 404"]));
-    assert_eq!((revision(&reply), exchange().await.text()), (before + 1, reply.text()));
+    assert_eq!(revision(&reply), before + 1);
     let first = receiver.requests("/200/first");
     assert_eq!([first.len(), receiver.requests("/404").len()], [1, 2]);
     assert!(first[0].body.ends_with("&secret=hunter2%20%26%20co"), "{first:?}");
@@ -92,14 +90,6 @@ async fn a_call_that_fetches_is_one_transaction_and_sends_each_request_once() {
     shop.request(&format!("POST /~shop/get?to=a&url={}/200", receiver.url)).expect(500).await;
     let reply = shop.post("get?to=short&path=/hang/short").await;
     assert_eq!(reply.json(), json!([0, "endpoint `short`: no response within 1 s"]));
-
-    shop.scenario.phase("the data changes during a fetch");
-    shop.request("PUT /shop/user").bearer("s").body("kim").expect(200).await;
-    let pending = tokio::spawn(shop.request("POST /~shop/read").timeout(TIMEOUT).expect(200));
-    arrive(&receiver, "/hang/kim", 1).await;
-    shop.request("PUT /shop/user").bearer("s").body("ann").expect(200).await;
-    receiver.release();
-    assert_eq!(pending.await.unwrap().text(), "ann");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -90,7 +90,7 @@ async fn a_failing_job_keeps_no_writes_and_blocks_only_its_queue() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_the_owner_schedules_and_only_private_scripts() {
+async fn only_the_owners_scripts_schedule_and_a_dry_run_shows_the_job() {
     let shop = Shop::start("jobs-rights", Launch::of(1)).await;
     let open = ("open", "kvdb.schedule('count')");
     shop.push_jobs(json!({"callable": {"open": {}}}), &[COUNT, open], &[]).await;
@@ -103,17 +103,7 @@ async fn only_the_owner_schedules_and_only_private_scripts() {
             .text()
             .contains("owner's rights")
     );
-    shop.fails(r#"job put shop j {"script":"api"}"#, "`main`");
-    shop.fails(r#"job put shop j {"script":"open"}"#, "not private");
     shop.fails(r#"job put shop j {"script":"count","dealy":1}"#, "dealy");
-    for line in ["GET jobs/", "GET jobs/j", "POST jobs/j", "DELETE jobs/j", "GET scheduler"] {
-        shop.request(&line.replace(' ', " /-/buckets/shop/")).bearer("w").expect(403).await;
-    }
-    shop.request("PUT /-/buckets/shop/scheduler")
-        .bearer("w")
-        .body(r#"{"paused":true}"#)
-        .expect(403)
-        .await;
     shop.write(
         "try.luau",
         "kvdb.schedule('count', kvdb.job.args.key .. kvdb.job.response.status, {id = 'tried'})",

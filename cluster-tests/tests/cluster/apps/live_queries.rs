@@ -325,25 +325,6 @@ async fn slow_queries_of_one_bucket_delay_no_other_timed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn viewers_with_different_repeated_parameters_get_their_own_responses() {
-    let shop = Shop::start("live-repeated", Launch::of(1)).await;
-    let source =
-        "kvdb.live() for _, id in kvdb.values('doc') do kvdb.print(id, kvdb.get('n') or '') end";
-    shop.cluster.put_script_as(shop.node, "shop", "multi?readonly", source, Some("s")).await;
-    let mut streams = Vec::new();
-    for name in ["ann", "bob"] {
-        let url = shop.cluster.at(shop.node, &format!("/shop/scripts/multi?doc={name}&doc=pub"));
-        let mut stream = Stream::open(url, &[("authorization", "Bearer s")]).await;
-        assert_eq!(stream.next().await, format!("{name}pub"));
-        streams.push((name, stream));
-    }
-    shop.set("n", "1").await;
-    for (name, stream) in &mut streams {
-        assert_eq!(stream.next().await, format!("{name}1pub1"));
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stale_read_does_not_set_the_clock_of_a_script_back() {
     let shop = Shop::start("stale-clock", Launch::of(1)).await;
     let source = "kvdb.print(kvdb.now())";

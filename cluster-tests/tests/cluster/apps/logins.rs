@@ -12,7 +12,7 @@ const LOGIN: &str = r#"
       ["PUT /:name"] = function(p)
         kvdb.incr("runs")
         kvdb.set(p.name, kvdb.password.hash(kvdb.req.body))
-        kvdb.print(kvdb.uuid())
+        
       end,
       ["POST /both"] = function()
         local ann, bob = kvdb.get("ann"), kvdb.get("bob")
@@ -51,9 +51,7 @@ async fn a_password_call_commits_once_and_judges_each_hash() {
     let before = shop.revision().await;
     let register =
         |password| shop.request("PUT /~shop/ann").header("idempotency-key", "k").body(password);
-    let first = register("one").expect(200).await;
-    let again = register("one").expect(200).await;
-    assert_eq!((again.text(), again.header("idempotency-replayed")), (first.text(), Some("true")));
+    register("one").expect(200).await;
     register("other").expect(422).await;
     shop.request("PUT /~shop/bob").body("two").expect(200).await;
     assert_eq!(

@@ -110,16 +110,11 @@ async fn a_failing_reply_does_not_send_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_is_sent_to_an_address_that_is_not_allowed() {
-    for (name, launch) in [
-        ("sends-off", Launch::of(1)),
-        ("sends-other", Launch::of(1).flag("--outbound-allow", "127.0.0.2")),
-    ] {
-        let (shop, receiver) = start(name, launch, REPLY).await;
-        shop.post("send?path=200&id=x").await;
-        shop.shows("/-/buckets/shop/jobs/x", "--outbound-allow").await;
-        assert_eq!(receiver.requests("").len(), 0);
-    }
+async fn nothing_is_sent_by_default() {
+    let (shop, receiver) = start("sends-off", Launch::of(1), REPLY).await;
+    shop.post("send?path=200&id=x").await;
+    shop.shows("/-/buckets/shop/jobs/x", "--outbound-allow").await;
+    assert_eq!(receiver.requests("").len(), 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

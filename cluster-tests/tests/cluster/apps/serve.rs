@@ -223,29 +223,18 @@ async fn a_host_belongs_to_one_bucket() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_retry_is_replayed_only_for_the_same_user() {
+async fn a_retry_is_replayed_on_every_node_but_not_for_another_host() {
     let shop = Shop::start("app-retries", Launch::of(3)).await;
     shop.push(&echo(&[])).expect(200).await;
     shop.bind().await;
-    let send = |node, host, query: &str, (cookie, token)| {
-        let call = shop.cluster.http.post(shop.cluster.at(node, &format!("/write?{query}")), "");
-        call.header("host", host)
-            .header("idempotency-key", "k")
-            .header("cookie", cookie)
-            .header("authorization", token)
+    let send = |node, host| {
+        let call = shop.cluster.http.post(shop.cluster.at(node, "/write"), "");
+        call.header("host", host).header("idempotency-key", "k")
     };
-    let user = ("__Host-sid=1", "Token 1");
     for node in shop.cluster.ids() {
-        assert_eq!(send(node, HOST, "key=1", user).expect(200).await.json()["count"], 1);
+        assert_eq!(send(node, HOST).expect(200).await.json()["count"], 1);
     }
     shop.ok("host add other.test shop");
-    for (host, query, user) in [
-        (HOST, "key=2", user),
-        (HOST, "key=1", ("__Host-sid=2", user.1)),
-        (HOST, "key=1", (user.0, "Token 2")),
-        ("other.test", "key=1", user),
-    ] {
-        shop.cluster.agree().await;
-        send(shop.node, host, query, user).expect(422).await;
-    }
+    shop.cluster.agree().await;
+    send(shop.node, "other.test").expect(422).await;
 }

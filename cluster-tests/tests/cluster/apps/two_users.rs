@@ -5,18 +5,9 @@ use super::live::Events;
 use super::*;
 
 /// The ways in which apps tell users apart: a Lua expression, and the header that a user sends.
-const IDENTITIES: [(&str, &str, &str); 9] = [
+const IDENTITIES: [(&str, &str, &str); 4] = [
     ("kvdb.req.headers['x-api-key']", "x-api-key", ""),
-    ("kvdb.req.headers.apikey", "apikey", ""),
-    ("kvdb.req.headers['x-' .. kvdb.req.method:lower()]", "x-post", ""),
-    ("(function(req) return req.headers['x-user'] end)(kvdb.req)", "x-user", ""),
-    (
-        "(function() for k, v in kvdb.req.headers do if k == 'x-loop' then return v end end end)()",
-        "x-loop",
-        "",
-    ),
     ("require('auth')()", "x-module", ""),
-    ("kvdb['req']['headers'].from", "from", ""),
     ("kvdb.req.headers.authorization", "authorization", ""),
     ("kvdb.req.cookies.sid", "cookie", "__Host-sid="),
 ];

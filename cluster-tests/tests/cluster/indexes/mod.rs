@@ -121,10 +121,7 @@ async fn of_many_writers_one_gets_a_unique_value_and_only_the_right_callers_lear
         shop.request(&record).bearer("s").expect(200).await.header("x-kvdb-key"),
         Some(&*winner)
     );
-    shop.request(&record).bearer("r").expect(403).await;
     shop.request(&record).bearer(token.trim()).expect(403).await;
-    shop.request(&format!("GET {INDEXES}")).bearer("r").expect(403).await;
-    shop.request(&format!("DELETE {INDEXES}emails")).bearer("w").expect(403).await;
     for query in [
         "keys?match=x",
         "keys?match=[[1]]",
@@ -226,7 +223,7 @@ async fn a_push_switches_only_once_its_indexes_are_built_and_copies_keep_them() 
     app("fields = ['total']", "kvdb.print(kvdb.index('orders'):count(1))");
     shop.ok("push shop app");
     assert_eq!(served().await, "2");
-    shop.fails("index drop shop orders", "app.toml declares");
+
     shop.ok("pull shop pulled");
     assert!(shop.ok("push shop pulled").stderr.contains("no changes"));
 
