@@ -6,7 +6,8 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::Command;
 
-/// Returns the size of a long test: `full` in `make test-full`, otherwise `small`.
+/// Returns the size of a long test: `full` in `make test-full`, otherwise `small`. That target selects the tests whose
+/// names have the word `_sized`.
 #[must_use]
 pub fn sized<T>(small: T, full: T) -> T {
     if env::var_os("KVDB_TEST_FULL").is_some() { full } else { small }

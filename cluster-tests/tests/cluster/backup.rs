@@ -205,7 +205,7 @@ async fn start_alone(data: &Path, launch: Launch) -> Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn any_moment_comes_back_although_leaders_were_killed() {
+async fn any_moment_comes_back_although_leaders_were_killed_sized() {
     let scenario = Scenario::begin("backup");
     let store = scenario.dir().join("backups");
     let store = store.to_str().unwrap();
@@ -437,7 +437,7 @@ async fn a_backup_of_the_first_format_is_restored() {
 
 /// The store refuses, is slow, and cuts uploads half-way, while leaders are killed. Then all nodes are lost at once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_outlives_a_bad_store_and_the_loss_of_all_nodes_timed() {
+async fn a_backup_outlives_a_bad_store_and_the_loss_of_all_nodes_sized_timed() {
     const STORE: &str = "s3://backups/bad";
     let scenario = Scenario::begin("bad-store");
     let service = ObjectStore::start(scenario.dir()).await;

@@ -26,7 +26,7 @@ fn memory(cluster: &mut Cluster, id: u64, field: &str) -> u64 {
 
 /// Increments between the reads show that no call runs twice or out of order when it had to wait for room.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slow_client_of_many_large_reads_costs_little_memory() {
+async fn a_slow_client_of_many_large_reads_costs_little_memory_sized() {
     let scenario = Scenario::begin("bulk-memory");
     let mut cluster = Launch::of(3).flag("--script-routing", "forward").start(&scenario).await;
     let (leader, follower) = (cluster.leader().await, cluster.followers().await[0]);

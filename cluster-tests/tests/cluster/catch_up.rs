@@ -118,7 +118,7 @@ async fn one_snapshot_suffices_although_the_log_outgrows_its_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_without_space_for_the_log_warns() {
+async fn a_leader_without_space_for_the_log_warns_solo() {
     let scenario = Scenario::begin("catch-up-no-space");
     // With less than twice its reserve, a node saves space but still accepts writes.
     let disk = nix::sys::statvfs::statvfs(scenario.dir()).unwrap();

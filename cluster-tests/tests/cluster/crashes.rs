@@ -21,7 +21,7 @@ end
 "#;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_leader_survives_scripts_that_exhaust_memory_and_stack_timed() {
+async fn the_leader_survives_scripts_that_exhaust_memory_and_stack_sized_timed() {
     let scenario = Scenario::begin("out-of-memory");
     // On a busy machine, the time limit would come first.
     let mut cluster = Launch::of(3).flag("--script-time-ms", 8000).start(&scenario).await;

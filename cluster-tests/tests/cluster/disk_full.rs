@@ -249,7 +249,7 @@ async fn lost(cluster: &Cluster, id: u64, stored: &BTreeSet<(u64, u64)>) -> usiz
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_disk_is_filled_and_emptied_over_and_over() {
+async fn a_disk_is_filled_and_emptied_over_and_over_sized_ci() {
     let scenario = Scenario::begin_on_disk("disk-full");
     let (mib, rounds) = (setting("KVDB_DISK_MIB", sized(256, 384)), setting("KVDB_DISK_ROUNDS", 3));
     scenario.phase(&format!("three nodes with disks of {mib} MiB"));
@@ -321,7 +321,7 @@ async fn conclude(
 
 /// Others take the space: first on the leader, then on a follower to the last byte, then everywhere.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_disk_is_filled_by_others() {
+async fn a_disk_is_filled_by_others_ci() {
     const MIB_EACH: u64 = 1024;
     let scenario = Scenario::begin_on_disk("disk-taken");
     scenario.phase("three nodes");
@@ -372,7 +372,7 @@ async fn a_disk_is_filled_by_others() {
 
 /// Frequent snapshots make it likely that the disk is full during a flush, which stops RocksDB until it resumes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_recovers_from_a_disk_that_is_briefly_full() {
+async fn a_follower_recovers_from_a_disk_that_is_briefly_full_sized_ci() {
     let scenario = Scenario::begin_on_disk("disk-brief");
     let launch =
         Launch::of(3).snapshot_entries(50).keep_entries(200).flag("--write-buffer-bytes", MIB);
@@ -412,7 +412,7 @@ async fn until_disk_wait(cluster: &Cluster, id: u64, expected: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_cluster_accepts_writes_again_after_a_bucket_has_moved_away() {
+async fn a_full_cluster_accepts_writes_again_after_a_bucket_has_moved_away_ci() {
     let scenario = Scenario::begin_on_disk("disk-move");
     let Some((cluster, _disks)) = cluster(&scenario, 96).await else { return };
     let old = crate::moves::Side::of(cluster).await;

@@ -103,12 +103,12 @@ async fn run(name: &'static str, routing: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn calls_run_in_order_and_once_where_followers_redirect() {
+async fn calls_run_in_order_and_once_where_followers_redirect_sized() {
     run("many-calls", "redirect").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn calls_run_in_order_and_once_where_followers_hand_them_on() {
+async fn calls_run_in_order_and_once_where_followers_hand_them_on_sized() {
     run("many-calls-handed-on", "forward").await;
 }
 

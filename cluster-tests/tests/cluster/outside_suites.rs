@@ -40,7 +40,7 @@ fn limited(program: impl Into<PathBuf>) -> Command {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn generated_requests_get_the_answers_that_the_openapi_document_promises() {
+async fn generated_requests_get_the_answers_that_the_openapi_document_promises_sized_nightly() {
     generate_requests(&["--max-examples", sized("5", "20")]).await;
 }
 
@@ -70,7 +70,7 @@ async fn generate_requests(options: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn types_generated_from_the_openapi_document_compile() {
+async fn types_generated_from_the_openapi_document_compile_ci() {
     let scenario = Scenario::begin("typescript");
     let Some(tsc) = tool("outside/node_modules/.bin/tsc") else { return };
     let Some(generator) = tool("outside/node_modules/.bin/openapi-typescript") else { return };
@@ -84,7 +84,7 @@ async fn types_generated_from_the_openapi_document_compile() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn promtool_finds_nothing_to_say_about_the_metrics() {
+async fn promtool_finds_nothing_to_say_about_the_metrics_ci() {
     let scenario = Scenario::begin("promtool");
     if !has("promtool") {
         return;
@@ -105,7 +105,7 @@ async fn promtool_finds_nothing_to_say_about_the_metrics() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_foreign_client_follows_a_bucket_across_a_restart() {
+async fn a_foreign_client_follows_a_bucket_across_a_restart_ci() {
     const KEYS: usize = 20;
     let scenario = Scenario::begin("eventsource");
     let Some(modules) = tool("outside/node_modules") else { return };
@@ -146,7 +146,7 @@ async fn a_foreign_client_follows_a_bucket_across_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_javascript_client_of_the_hosted_service_works_on_every_node() {
+async fn the_javascript_client_of_the_hosted_service_works_on_every_node_ci() {
     if !has("node") {
         return;
     }
@@ -184,60 +184,60 @@ const CONSOLE_SCREENS: &str = "test_accessibility.py";
 const CONSOLE_OPERATIONS: &str = "test_apps.py or test_cluster.py or test_scale.py or test_tabs.py";
 
 #[test]
-fn proxies_and_ordinary_clients_get_the_results_of_a_direct_connection() {
+fn proxies_and_ordinary_clients_get_the_results_of_a_direct_connection_nightly() {
     pytest_part("proxies", &format!("not ({PROXIED_STREAMS})"));
 }
 
 #[test]
-fn proxies_pass_on_apps_and_streams() {
+fn proxies_pass_on_apps_and_streams_nightly() {
     pytest_part("proxies", PROXIED_STREAMS);
 }
 
 #[test]
-fn the_installed_client_libraries_pass_their_cases() {
+fn the_installed_client_libraries_pass_their_cases_nightly() {
     let others = "test_failover.py or test_leases.py or test_silence.py or test_workers.py \
         or test_rules.py or test_unattended.py";
     pytest_part("clients", &format!("not ({others} or {CLIENT_STREAMS})"));
 }
 
 #[test]
-fn the_installed_client_libraries_survive_leader_kills_timed() {
+fn the_installed_client_libraries_survive_leader_kills_sized_timed_nightly() {
     pytest_part("clients", "test_failover.py");
 }
 
 #[test]
-fn the_installed_client_libraries_leave_silent_nodes_timed() {
+fn the_installed_client_libraries_leave_silent_nodes_timed_nightly() {
     pytest_part("clients", "test_silence.py");
 }
 
 #[test]
-fn the_installed_client_libraries_resume_their_streams() {
+fn the_installed_client_libraries_resume_their_streams_nightly() {
     pytest_part("clients", CLIENT_STREAMS);
 }
 
 #[test]
-fn the_installed_client_libraries_keep_their_leases() {
+fn the_installed_client_libraries_keep_their_leases_nightly() {
     pytest_part("clients", "test_leases.py");
 }
 
 #[test]
-fn the_installed_client_libraries_run_workers() {
+fn the_installed_client_libraries_run_workers_nightly() {
     pytest_part("clients", "test_workers.py");
 }
 
 #[test]
-fn the_installed_client_libraries_follow_the_same_rules_timed() {
+fn the_installed_client_libraries_follow_the_same_rules_timed_nightly() {
     pytest_part("clients", "test_rules.py");
 }
 
 #[test]
-fn the_installed_client_libraries_run_unattended() {
+fn the_installed_client_libraries_run_unattended_nightly() {
     pytest_part("clients", "test_unattended.py");
 }
 
 /// The program is the example in the crate's README.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_installed_client_crate_works_in_a_new_cargo_project() {
+async fn the_installed_client_crate_works_in_a_new_cargo_project_nightly() {
     let scenario = Scenario::begin_on_disk("rust-crate");
     let (checkout, dir) = (Scenario::checkout(), scenario.dir());
     scenario.phase("publish the working tree in a git repository");
@@ -284,27 +284,27 @@ async fn the_installed_client_crate_works_in_a_new_cargo_project() {
 }
 
 #[test]
-fn the_console_is_accessible_in_chromium() {
+fn the_console_is_accessible_in_chromium_nightly() {
     pytest_part("console", CONSOLE_SCREENS);
 }
 
 #[test]
-fn the_console_operates_apps_and_clusters_in_chromium() {
+fn the_console_operates_apps_and_clusters_in_chromium_nightly() {
     pytest_part("console", CONSOLE_OPERATIONS);
 }
 
 #[test]
-fn the_console_edits_data_in_chromium() {
+fn the_console_edits_data_in_chromium_nightly() {
     pytest_part("console", &format!("not ({CONSOLE_SCREENS} or {CONSOLE_OPERATIONS})"));
 }
 
 #[test]
-fn web_apps_work_with_stock_clients_and_tools() {
+fn web_apps_work_with_stock_clients_and_tools_nightly() {
     pytest("web");
 }
 
 #[test]
-fn generated_clients_and_the_go_example_work() {
+fn generated_clients_and_the_go_example_work_nightly() {
     pytest("generated");
 }
 

@@ -100,7 +100,7 @@ struct Received {
 type Client = Result<Box<dyn Fn(&Case) -> Received>, String>;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_client_arrives_authorised() {
+async fn every_client_arrives_authorised_ci() {
     let scenario = Scenario::begin("redirect-matrix");
     scenario.phase("start three nodes, a bucket with keys");
     let mut cluster = Launch::of(3).start(&scenario).await;

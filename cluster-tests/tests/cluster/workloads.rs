@@ -24,7 +24,7 @@ fn plan() -> Plan {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn answers_are_the_models() {
+async fn answers_are_the_models_sized() {
     let scenario = Scenario::begin("workloads");
     scenario.phase("start one node");
     let cluster = Launch::of(1).flag("--script-time-ms", 50).start(&scenario).await;
@@ -33,7 +33,7 @@ async fn answers_are_the_models() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn answers_are_the_models_on_every_node() {
+async fn answers_are_the_models_on_every_node_sized() {
     let scenario = Scenario::begin("workloads-of-three");
     scenario.phase("start three nodes");
     let cluster = Launch::of(3).flag("--script-time-ms", 50).start(&scenario).await;

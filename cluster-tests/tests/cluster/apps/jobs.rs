@@ -171,7 +171,7 @@ async fn repeating_jobs_do_not_drift_and_stop_while_paused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_disk_delays_jobs_and_allows_cancelling_them() {
+async fn a_full_disk_delays_jobs_and_allows_cancelling_them_solo() {
     let mut shop = Shop::start("jobs-disk", Launch::of(1)).await;
     let schedule =
         "for i = 1, 3 do kvdb.schedule('append', i, {queue = 'q', id = `j{i}`, attempts = 1}) end";

@@ -12,12 +12,12 @@ use super::fixture::{Fixture, PATIENCE, assert_within, with_tls};
 use super::writers::Writers;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writes_resume_when_the_leaders_disk_hangs_sample() {
+async fn writes_resume_when_the_leaders_disk_hangs_timed() {
     survives_a_hung_leader(&Scenario::begin("hung-leader"), Launch::of(3)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writes_resume_when_the_leaders_disk_hangs_with_tls_and_five_voters() {
+async fn writes_resume_when_the_leaders_disk_hangs_with_tls_and_five_voters_timed_nightly() {
     let scenario = Scenario::begin("hung-leader-tls");
     survives_a_hung_leader(&scenario, with_tls(&scenario, 5)).await;
 }
@@ -58,7 +58,7 @@ async fn survives_a_hung_leader(scenario: &Scenario, launch: Launch) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_is_elected_while_syncs_take_450_ms() {
+async fn a_leader_is_elected_while_syncs_take_450_ms_timed_nightly() {
     let scenario = Scenario::begin("slow-election");
     let mut fixture = Fixture::start(&scenario, Launch::of(3)).await;
     for id in fixture.cluster.ids() {
@@ -74,13 +74,13 @@ async fn a_leader_is_elected_while_syncs_take_450_ms() {
 
 /// Each node looks stalled at the end of a sync, and sound at the start of the next.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_does_not_circle_when_all_disks_are_slow() {
+async fn leadership_does_not_circle_when_all_disks_are_slow_sized_timed_nightly() {
     let scenario = Scenario::begin("all-slow");
     keeps_its_leader(&scenario, |id| Duration::from_millis(3500 + 400 * id), sized(15, 30)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_does_not_circle_when_all_disks_hang() {
+async fn leadership_does_not_circle_when_all_disks_hang_sized_timed_nightly() {
     keeps_its_leader(&Scenario::begin("all-hung"), |_| Duration::MAX, sized(8, 30)).await;
 }
 
@@ -103,7 +103,7 @@ async fn keeps_its_leader(scenario: &Scenario, delay: fn(u64) -> Duration, secon
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_with_a_hung_sync_is_reported_until_it_recovers() {
+async fn a_follower_with_a_hung_sync_is_reported_until_it_recovers_timed_nightly() {
     let scenario = Scenario::begin("stalled-follower");
     let mut fixture = Fixture::start(&scenario, Launch::of(3)).await;
     let hung = fixture.followers[0];
@@ -111,7 +111,7 @@ async fn a_follower_with_a_hung_sync_is_reported_until_it_recovers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_with_a_hung_sync_is_reported_until_it_recovers() {
+async fn a_leader_with_a_hung_sync_is_reported_until_it_recovers_timed_nightly() {
     let scenario = Scenario::begin("stalled-leader");
     let mut fixture = Fixture::start(&scenario, Launch::of(3)).await;
     let hung = fixture.leader;

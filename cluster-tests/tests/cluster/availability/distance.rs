@@ -16,12 +16,12 @@ use super::fixture::{FAR, Fixture, PATIENCE, assert_within, random_value, with_t
 use super::writers::Writers;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_idle_cluster_is_stable_at_300_ms_sample() {
+async fn an_idle_cluster_is_stable_at_300_ms_sized_timed() {
     stays_stable(&Scenario::begin("far-idle"), Launch::of(3)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_idle_cluster_is_stable_at_300_ms_with_tls_and_five_voters() {
+async fn an_idle_cluster_is_stable_at_300_ms_with_tls_and_five_voters_sized_timed_nightly() {
     let scenario = Scenario::begin("far-idle-tls");
     stays_stable(&scenario, with_tls(&scenario, 5)).await;
 }
@@ -53,7 +53,7 @@ async fn stays_stable(scenario: &Scenario, launch: Launch) {
 
 /// The first request on a TLS connection takes three round trips, which exceeds the timeout of a heartbeat or vote.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_tls_cluster_forms_and_fails_over_at_300_ms() {
+async fn a_tls_cluster_forms_and_fails_over_at_300_ms_timed_nightly() {
     let scenario = Scenario::begin("far-failover");
     let mut fixture =
         Fixture::start_over(&scenario, with_tls(&scenario, 3), Link::delayed(FAR)).await;
@@ -63,7 +63,7 @@ async fn a_tls_cluster_forms_and_fails_over_at_300_ms() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_far_node_is_promoted_counts_for_can_stop_and_takes_a_transfer() {
+async fn a_far_node_is_promoted_counts_for_can_stop_and_takes_a_transfer_timed_nightly() {
     let scenario = Scenario::begin("far-voter");
     let mut fixture = Fixture::start(&scenario, Launch::of(3)).await;
     let (leader, near, started) = (fixture.leader, fixture.followers[0], Instant::now());
@@ -94,7 +94,7 @@ async fn a_far_node_is_promoted_counts_for_can_stop_and_takes_a_transfer() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn status_and_metrics_show_round_trips_and_sync_times() {
+async fn status_and_metrics_show_round_trips_and_sync_times_timed_nightly() {
     let scenario = Scenario::begin("far-status");
     let fixture = Fixture::start(&scenario, Launch::of(3)).await;
     let (leader, far, slow) = (fixture.leader, fixture.followers[0], fixture.followers[1]);
@@ -130,7 +130,7 @@ async fn status_and_metrics_show_round_trips_and_sync_times() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_catches_up_over_2_mbit_per_second() {
+async fn a_follower_catches_up_over_2_mbit_per_second_timed_nightly() {
     let scenario = Scenario::begin("slow-link");
     let mut fixture = Fixture::start(&scenario, Launch::of(3)).await;
     let (leader, follower, term) = (fixture.leader, fixture.followers[0], fixture.term().await);
@@ -154,7 +154,7 @@ async fn a_follower_catches_up_over_2_mbit_per_second() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_migration_does_100_keys_per_round_trip() {
+async fn a_migration_does_100_keys_per_round_trip_timed_nightly() {
     // On a shorter link, this would measure the processor instead of the size of a batch.
     const ROUND_TRIP: Duration = Duration::from_millis(100);
     const PATH: &str = "/-/buckets/m/migrations/mark";
@@ -188,7 +188,7 @@ async fn a_migration_does_100_keys_per_round_trip() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn expiry_of_other_keys_adds_no_round_trip_to_a_read() {
+async fn expiry_of_other_keys_adds_no_round_trip_to_a_read_timed_nightly() {
     const ROUND_TRIP: Duration = Duration::from_millis(40);
     let scenario = Scenario::begin("far-expiry");
     let fixture = Fixture::start(&scenario, Launch::of(3)).await;
@@ -215,7 +215,7 @@ async fn expiry_of_other_keys_adds_no_round_trip_to_a_read() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_read_does_not_wait_for_the_round_trip_of_an_earlier_one_sample() {
+async fn a_read_does_not_wait_for_the_round_trip_of_an_earlier_one_timed() {
     let (scenario, trip) = (Scenario::begin("far-reads"), Duration::from_millis(100));
     let fixture = Fixture::start_over(&scenario, Launch::of(3), Link::delayed(trip)).await;
     for (id, clients, limit) in

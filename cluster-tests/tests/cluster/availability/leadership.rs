@@ -12,7 +12,7 @@ use super::writers::Writers;
 const AVOID_LEADING: &str = "--avoid-leading";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_handover_prefers_the_near_voter() {
+async fn a_handover_prefers_the_near_voter_timed_nightly() {
     let scenario = Scenario::begin("near-handover");
     // Both orders, so that no choice by ID passes.
     for (far, near) in [(0, 1), (1, 0)] {
@@ -32,7 +32,7 @@ async fn a_handover_prefers_the_near_voter() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_avoids_leading_leads_only_while_no_other_can() {
+async fn a_node_that_avoids_leading_leads_only_while_no_other_can_timed_nightly() {
     let scenario = Scenario::begin("avoid-leading");
     let launch = Launch { flags: vec![AVOID_LEADING.to_owned()], ..Launch::of(3) };
     let mut fixture = Fixture::start(&scenario, launch).await;

@@ -10,13 +10,13 @@ use super::fixture::Fixture;
 use crate::lock_command::Locker;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_holder_outlasts_a_killed_leader_at_100_ms() {
+async fn a_holder_outlasts_a_killed_leader_at_100_ms_timed_nightly() {
     holds_through(&Scenario::begin("lock-leader-killed"), |fixture| _ = fixture.kill_leader())
         .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_holder_outlasts_a_frozen_leader_at_100_ms_sample() {
+async fn a_holder_outlasts_a_frozen_leader_at_100_ms_timed() {
     holds_through(&Scenario::begin("lock-leader-frozen"), |fixture| {
         fixture.cluster.pause(fixture.leader)
     })

@@ -15,12 +15,12 @@ use super::fixture::{PATIENCE, assert_within, random_value};
 const SECOND: Duration = Duration::from_secs(1);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn most_work_stays_useful_at_three_times_the_capacity_sample() {
+async fn most_work_stays_useful_at_three_times_the_capacity_timed() {
     overload(&Scenario::begin("overload"), Launch::of(3), 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn most_work_stays_useful_if_callers_retry_through_a_follower() {
+async fn most_work_stays_useful_if_callers_retry_through_a_follower_timed_nightly() {
     overload(
         &Scenario::begin("overload-retries"),
         Launch::of(3).flag("--script-routing", "forward"),
@@ -89,7 +89,7 @@ async fn exhaust(cluster: &Cluster, id: u64, path: &str, count: usize) -> usize 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_bucket_takes_neither_all_memory_nor_all_connections() {
+async fn one_bucket_takes_neither_all_memory_nor_all_connections_timed_nightly() {
     let scenario = Scenario::begin("shares");
     let mut cluster = Launch::of(3).flag("--value-bytes-max", 4 << 20).start(&scenario).await;
     let (leader, follower) = (cluster.leader().await, cluster.followers().await[0]);

@@ -14,14 +14,14 @@ use serde_json::Value;
 use super::fixture::{Fixture, PATIENCE, assert_within};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watch_leaves_an_isolated_follower_sample() {
+async fn a_watch_leaves_an_isolated_follower_timed() {
     let scenario = Scenario::begin("watch-cut-follower");
     let fixture = Fixture::start(&scenario, Launch::of(3)).await;
     watch_moves(&scenario, &fixture, fixture.followers[0]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watch_leaves_an_isolated_leader() {
+async fn a_watch_leaves_an_isolated_leader_timed_nightly() {
     let scenario = Scenario::begin("watch-cut-leader");
     let fixture = Fixture::start(&scenario, Launch::of(3)).await;
     watch_moves(&scenario, &fixture, fixture.leader).await;
@@ -68,14 +68,14 @@ async fn watch_moves(scenario: &Scenario, fixture: &Fixture, isolated: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_isolated_leader_answers_a_pending_write() {
+async fn an_isolated_leader_answers_a_pending_write_timed_nightly() {
     let scenario = Scenario::begin("isolated-write");
     answers_a_pending_write(&scenario, &Fixture::start(&scenario, Launch::of(3)).await).await;
 }
 
 /// A host with network storage can lose its peers and its disk at once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_isolated_leader_answers_a_pending_write_while_its_disk_hangs() {
+async fn an_isolated_leader_answers_a_pending_write_while_its_disk_hangs_timed_nightly() {
     let scenario = Scenario::begin("isolated-hung-write");
     let fixture = Fixture::start(&scenario, Launch::of(3)).await;
     fixture.shim.hang_syncs(fixture.leader);

@@ -9,7 +9,7 @@ use cluster_tests::scenario::Scenario;
 use super::fixture::{PATIENCE, assert_within};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn slow_lookups_delay_no_failover_and_the_node_rejoins_sample() {
+async fn slow_lookups_delay_no_failover_and_the_node_rejoins_timed() {
     let scenario = Scenario::begin("slow-resolver");
     let delays = Delays::build(scenario.dir()).unwrap();
     let mut cluster = Launch { host_names: true, ..Launch::of(3).env(delays.add_to(Vec::new())) }

@@ -10,7 +10,7 @@ use cluster_tests::wait::{holds, until};
 use super::fixture::PATIENCE;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_call_that_waits_for_the_disk_does_not_hold_its_bucket_sample() {
+async fn a_call_that_waits_for_the_disk_does_not_hold_its_bucket_timed() {
     let scenario = Scenario::begin("slow-reads");
     let delays = Delays::build(scenario.dir()).unwrap();
     let mut cluster = Launch::of(1).env(delays.add_to(Vec::new())).start(&scenario).await;

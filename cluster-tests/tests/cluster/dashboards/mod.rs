@@ -56,7 +56,7 @@ fn anchor(heading: &str) -> String {
 }
 
 #[test]
-fn prometheus_alerts_fire_in_trouble_only() {
+fn prometheus_alerts_fire_in_trouble_only_ci() {
     if !has("promtool") {
         return;
     }
@@ -68,7 +68,7 @@ fn prometheus_alerts_fire_in_trouble_only() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn prometheus_queries_find_what_nodes_export() {
+async fn prometheus_queries_find_what_nodes_export_ci() {
     let scenario = Scenario::begin("dashboards");
     if !has("prometheus") {
         return;

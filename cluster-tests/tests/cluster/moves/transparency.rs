@@ -179,7 +179,7 @@ fn outline(report: &Report) -> Vec<(usize, u16, BTreeSet<&str>)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_forwarding_source_responds_as_the_contract_says_nightly() {
+async fn a_forwarding_source_responds_as_the_contract_says_solo_nightly() {
     let scenario = Scenario::begin("forward-contract");
     let old = Side::start(&scenario, "old", Launch::of(3)).await;
     let new = Side::start(&scenario, "new", Launch::of(3)).await;

@@ -52,7 +52,7 @@ async fn printed_times_restore_their_state_and_only_keys_count_as_expired() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restore_onto_a_full_disk_fails() {
+async fn a_restore_onto_a_full_disk_fails_ci() {
     if !nix::unistd::geteuid().is_root() {
         return tools::skip("mounting a small disk needs root");
     }

@@ -182,7 +182,7 @@ impl Drop for KillOnDrop {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rclone_serves_the_set_up_of_the_manual() {
+async fn rclone_serves_the_set_up_of_the_manual_ci() {
     if !tools::has("rclone") {
         return;
     }

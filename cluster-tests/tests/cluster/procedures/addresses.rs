@@ -10,7 +10,7 @@ use cluster_tests::wait::{self, holds};
 use super::{PATIENCE, Trial};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_move_to_other_addresses_timed() {
+async fn nodes_move_to_other_addresses_sized_timed() {
     let mut trial = Trial::begin_draining("move", Launch::of(3)).await;
     let fixed = trial.leader_first().await[0];
     for id in trial.cluster.others(fixed) {

@@ -9,7 +9,7 @@ use super::Trial;
 const NEW_SECRET: &str = "new-secret-of-the-tests";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_cluster_secret_is_exchanged_one_node_after_the_other_timed() {
+async fn the_cluster_secret_is_exchanged_one_node_after_the_other_sized_timed() {
     let mut trial = Trial::begin_draining("secret", Launch::of(3)).await;
     round(&mut trial, "the nodes learn the new secret", CLUSTER_SECRET, Some(NEW_SECRET)).await;
     trial.scenario.phase("a node that knows only the new secret joins");

@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use super::{PATIENCE, Trial, calls};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_go_from_plain_to_tls_and_to_a_new_ca_timed() {
+async fn nodes_go_from_plain_to_tls_and_to_a_new_ca_sized_timed() {
     let mut trial = Trial::begin_draining("peer-tls", Launch::of(3)).await;
     let certificates = Certificates::create(trial.scenario.dir().join("certs"));
     for mode in ["allow", "require"] {
@@ -82,7 +82,7 @@ async fn next_files(trial: &mut Trial, read: &mut usize) {
 
 /// The others still trust the old CA, and close nothing by themselves.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_forgets_a_ca_closes_the_connections_that_it_opened_timed() {
+async fn a_node_that_forgets_a_ca_closes_the_connections_that_it_opened_sized_timed() {
     let certificates = tempfile::tempdir().unwrap();
     let certificates = Certificates::create(certificates.path().to_owned());
     let launch = Launch::of(3)
@@ -216,7 +216,7 @@ async fn restart_all(cluster: &mut Cluster, certificates: &Certificates, mode: &
 
 /// A peer port shakes hands with each connection by itself: those that say nothing keep no other waiting.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn silent_connections_to_peer_ports_cause_no_election_timed() {
+async fn silent_connections_to_peer_ports_cause_no_election_sized_timed() {
     let certificates = tempfile::tempdir().unwrap();
     let certificates = Certificates::create(certificates.path().to_owned());
     let launch = Launch::of(3)
