@@ -12,7 +12,7 @@ use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
 
 use crate::place::Place;
-use crate::wait;
+use crate::{tools, wait};
 
 /// Lines of a log that a failure shows.
 const TAIL_LINES: usize = 40;
@@ -168,6 +168,7 @@ impl Process {
             .env("RUST_BACKTRACE", "1")
             // `make mutants` plants a bug in the nodes of a test this way.
             .envs(std::env::vars().filter(|(name, _)| name == "KVDB_MUTANT"))
+            .envs(tools::tolerant_options().iter().copied())
             .envs(self.env.clone())
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("a file handle can be cloned"))

@@ -13,6 +13,19 @@ pub fn sized<T>(small: T, full: T) -> T {
     if env::var_os("KVDB_TEST_FULL").is_some() { full } else { small }
 }
 
+/// Returns the variables that make nodes tolerate a busy machine in the cluster tests of `make test`. Flags override them.
+///
+/// With the default options, a leader that gets no core for 1.2 seconds is replaced, which fails the requests of that
+/// moment, and any script that waits 100 ms for a core adds an entry to its bucket's log. A killed leader is still
+/// replaced at once. The higher tiers and the campaigns test the defaults.
+pub(crate) fn tolerant_options() -> &'static [(&'static str, &'static str)] {
+    let tiers = ["_timed", "_ci", "_sample", "_timed_on_disk", "_nightly", "_releases"];
+    let applies = env::var("NEXTEST_BINARY_ID").is_ok_and(|id| id.ends_with("::cluster"))
+        && env::var("NEXTEST_TEST_NAME")
+            .is_ok_and(|name| !tiers.iter().any(|end| name.ends_with(end)));
+    if applies { &[("KVDB_ELECTION_MS", "3000"), ("KVDB_SCRIPT_SLOW_MS", "600000")] } else { &[] }
+}
+
 /// Records in the file `KVDB_SKIPS` that the running test is skipped, so that `.ci/nextest.sh` does not count it as passed.
 ///
 /// # Panics

@@ -195,7 +195,7 @@ async fn no_call_has_run_behind_one_that_found_no_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bench_with_calls_in_flight_begins_at_once_on_a_follower() {
+async fn bench_with_calls_in_flight_begins_at_once_on_a_follower_timed() {
     let scenario = Scenario::begin("many-calls-bench");
     let mut cluster = Launch::of(3).start(&scenario).await;
     let follower = cluster.followers().await[0];

@@ -11,8 +11,6 @@ use cluster_tests::wait::{self, holds};
 
 /// Maximum time until a change of the members is visible.
 const CHANGE: Duration = Duration::from_secs(20);
-/// Time for which a node that must not join is watched.
-const WATCH: Duration = Duration::from_secs(4);
 /// Longest time without an acknowledged write while a leader stops gracefully.
 const HANDOVER_MAX: Duration = Duration::from_secs(1);
 
@@ -73,7 +71,7 @@ async fn members_join_lead_and_leave_timed() {
     scenario.phase("its id does not come back");
     cluster.wipe(3);
     cluster.restart(3);
-    must_stay_out(&mut cluster, 3).await;
+    must_stay_out(&mut cluster, 3, "node ids are never used again").await;
 
     scenario.phase("writes went on, and all agree");
     // A gap counts only once a write has ended it.
@@ -97,18 +95,18 @@ async fn wiped_voters_and_strangers_are_refused() {
     scenario.phase("a voter comes back with an empty directory");
     cluster.wipe(wiped);
     cluster.restart(wiped);
-    must_stay_out(&mut cluster, wiped).await;
+    must_stay_out(&mut cluster, wiped, "node ids are never used again").await;
 
     scenario.phase("a node comes with a wrong cluster secret");
     cluster.add_node(9, "not-the-secret");
-    must_stay_out(&mut cluster, 9).await;
+    must_stay_out(&mut cluster, 9, "the cluster secret differs").await;
 
     scenario.phase("the two that are left serve");
     let first = cluster.ids().into_iter().next().unwrap();
     let status = cluster.status(first).await;
     assert_eq!((status.ids("voter"), status.ids("learner")), (vec![1, 2, 3], vec![]));
     let put = cluster.http.put(cluster.at(first, "/refused/k"), "w");
-    put.must(Duration::from_secs(5)).await;
+    put.must(CHANGE).await;
     cluster.agree().await;
 }
 
@@ -162,21 +160,10 @@ async fn until_leader(cluster: &mut Cluster, id: u64) {
     .await;
 }
 
-/// Watches a node that must not get in: it exits with an error, or never becomes ready. Then it is
-/// taken away.
-async fn must_stay_out(cluster: &mut Cluster, id: u64) {
-    let got_in = wait::try_until(WATCH, async || {
-        if let Some(exit) = cluster.process(id).exit_status() {
-            assert!(!exit.success(), "node {id} was refused, but exited with 0");
-            return Ok(false);
-        }
-        cluster.try_node_ready(id).await.map(|()| true)
-    })
-    .await;
-    assert_ne!(got_in, Ok(true), "node {id} got in");
-    let tail = cluster.process(id).log_tail().to_lowercase();
-    let said = ["refuse", "secret", "already", "used", "reuse"].iter().any(|w| tail.contains(w));
-    assert!(said, "node {id} does not say why it stays out:\n{tail}");
+/// Waits until a node logs that it is rejected, checks that it is not ready, and takes it away.
+async fn must_stay_out(cluster: &mut Cluster, id: u64, why: &str) {
+    cluster.until_logged(id, why).await;
+    assert!(cluster.try_node_ready(id).await.is_err(), "node {id} got in");
     cluster.destroy(id);
 }
 

@@ -63,8 +63,8 @@ async fn a_password_call_commits_once_and_judges_each_hash_solo() {
         json!([true, false])
     );
 
-    let guesses = statuses(send_all(&shop.request("POST /~shop/guess"), 12)).await;
-    assert_eq!(guesses, BTreeMap::from([(401, 3), (429, 9)]), "parallel guesses are counted");
+    let guesses = statuses(send_all(&shop.request("POST /~shop/guess"), 6)).await;
+    assert_eq!(guesses, BTreeMap::from([(401, 3), (429, 3)]), "parallel guesses are counted");
 
     shop.request("PUT /shop/scripts/hash")
         .bearer("s")

@@ -7,7 +7,7 @@ const NOISY: &str = r#"
     print(kvdb.var.say)
     if kvdb.var.fail then error("\27]0;title\7\u{9b}\u{202e}\nforged") end
     for _ = 1, tonumber(kvdb.var.flood or 0) do print(string.rep("x", 1000)) end
-    if kvdb.var.spin then for _ = 1, 2e6 do end end
+    
 "#;
 
 fn entries(output: &str) -> Vec<Value> {
@@ -16,7 +16,7 @@ fn entries(output: &str) -> Vec<Value> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn entries_of_all_nodes_are_merged_filtered_and_escaped() {
-    let launch = Launch::of(3).flag("--script-slow-ms", 1).flag("--script-time-ms", 30_000);
+    let launch = Launch::of(3).flag("--script-slow-ms", 0);
     let mut shop = Shop::start("logs", launch).await;
     shop.push_main(NOISY).await;
     shop.request("PUT /shop/scripts/other").bearer("s").body("print('other')").expect(200).await;
@@ -29,7 +29,7 @@ async fn entries_of_all_nodes_are_merged_filtered_and_escaped() {
     }
     shop.request("POST /shop/scripts/other?key=s").follow().expect(200).await;
     let failed = shop.request("POST /~shop/?say=last&fail=1").expect(500).await.text();
-    shop.request("GET /~shop/private-path?say=slow&spin=1").expect(200).await;
+    shop.request("GET /~shop/private-path?say=slow").expect(200).await;
 
     let all = entries(&shop.ok("logs shop --json").stdout);
     let mut lines: Vec<_> = all
@@ -129,10 +129,6 @@ async fn following_prints_each_line_once_across_a_restart_and_names_gaps() {
     let (gap, rest) = after.as_array().unwrap().split_first().unwrap();
     let dropped: usize =
         gap["message"].as_str().unwrap().split(' ').next().unwrap().parse().unwrap();
-    // A busy machine adds entries about slow calls.
-    assert!(
-        gap["kind"] == "gap" && (1600..=1650).contains(&(dropped + rest.len())),
-        "{gap} and {}",
-        rest.len()
-    );
+
+    assert!(gap["kind"] == "gap" && dropped + rest.len() == 1600, "{gap} and {}", rest.len());
 }

@@ -6,7 +6,7 @@ use super::*;
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 const MAIN: &str = "kvdb.serve{
-    ['GET /users/:name'] = function() kvdb.log('Seen') local n = 0 for i = 1, 3e5 do n += i end return {} end,
+    ['GET /users/:name'] = function() kvdb.log('Seen')  return {} end,
     ['POST /orders/:id'] = function()
         kvdb.fetch('hooks', {path = '/200/fetch'})
         kvdb.send('hooks', {path = '/200/own', headers = {Traceparent = 'mine'}})
@@ -20,11 +20,8 @@ const MAIN: &str = "kvdb.serve{
 const RELAY: &str =
     "kvdb.log('relayed') kvdb.send('hooks', {path = '/500/hook'}, {id = 'hook', attempts = 1})";
 
-async fn start(name: &'static str) -> (Shop, Receiver) {
-    let launch = Launch::of(3)
-        .flag("--outbound-allow", "127.0.0.1")
-        .flag("--script-slow-ms", 1)
-        .flag("--log", "info,requests=info");
+async fn start(name: &'static str, launch: Launch) -> (Shop, Receiver) {
+    let launch = launch.flag("--outbound-allow", "127.0.0.1").flag("--log", "info,requests=info");
     let receiver = Receiver::start("127.0.0.1", |request| request.path[1..4].parse().ok()).await;
     let shop = Shop::start(name, launch).await;
     let scripts = [("api", MAIN), ("relay", RELAY), ("broken", "local a = 1\nerror('no mail')")];
@@ -43,7 +40,8 @@ fn id(reply: &Reply) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_id_of_a_response_leads_to_its_route_and_timings() {
-    let (shop, _receiver) = start("tracing-logs").await;
+    // Every call counts as slow, on any machine.
+    let (shop, _receiver) = start("tracing-logs", Launch::of(3).flag("--script-slow-ms", 0)).await;
     let chosen = "0123456789abcdef";
     let call = shop.request("GET /~shop/users/MARKER?q=MARKER").header("x-request-id", "proxy-\"7");
     let slow = id(&call.header("x-kvdb-request-id", chosen).expect(200).await);
@@ -103,7 +101,7 @@ async fn the_id_of_a_response_leads_to_its_route_and_timings() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failed_webhook_leads_to_the_request_that_caused_it() {
-    let (shop, receiver) = start("tracing-jobs").await;
+    let (shop, receiver) = start("tracing-jobs", Launch::of(3)).await;
     let parent = format!("00-{TRACE}-00f067aa0ba902b7-01");
     let traced =
         id(&shop.request("POST /~shop/orders/1").header("traceparent", &parent).expect(200).await);
@@ -146,7 +144,7 @@ async fn a_failed_webhook_leads_to_the_request_that_caused_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_blocked_queue_names_its_job_and_that_job_its_line() {
-    let (shop, _receiver) = start("tracing-queue").await;
+    let (shop, _receiver) = start("tracing-queue", Launch::of(3)).await;
     let request = id(&shop.post("queue").await);
     shop.shows("/-/buckets/shop/runs", "attempt 1 failed").await;
     let status = shop.ok("job status shop").stderr;

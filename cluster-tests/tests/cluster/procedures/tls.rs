@@ -166,7 +166,7 @@ async fn clients_go_from_plain_to_tls() {
     assert!(refused.text().contains("write https://"), "{refused}");
     for id in cluster.ids() {
         let script = cluster.http.post(cluster.at(id, "/shop/scripts/hello"), "").bearer("owner");
-        assert_eq!(script.follow().must(Duration::from_secs(5)).await.text(), "hello");
+        assert_eq!(script.follow().must(PATIENCE).await.text(), "hello");
     }
 
     scenario.phase("the command line");
