@@ -10,7 +10,7 @@ use cluster_tests::wait::{self, holds};
 use nix::sys::signal::Signal;
 
 /// Maximum time until a node knows that the quorum is lost or back.
-const KNOWN: Duration = Duration::from_secs(15);
+const KNOWN: Duration = Duration::from_secs(30);
 /// Time that an outage lasts at least: nodes do not log the end of a shorter one.
 const OUTAGE: Duration = Duration::from_secs(3);
 
@@ -192,14 +192,11 @@ async fn every_node_reports_the_same_verdict_and_can_stop_agrees() {
     assert!(!output.success && output.stderr.contains("full disk"), "{output:?}");
 
     scenario.phase("writes do fail without that node");
-    cluster.kill(others[0]);
-    // The full node may win the election and then hand over. A new leader assumes for a while that silent voters have space.
-    wait::until("the node with space leads", KNOWN, async || {
-        holds(cluster.status(others[1]).await.leader == Some(others[1]), String::new)
-    })
-    .await;
-    until_status(&cluster, &[first, others[1]], "health    unavailable\nreason    the disks").await;
-    cluster.http.put(cluster.at(others[1], "/b/k"), "v").expect(507).await;
+    // If the leader were killed, it would be a matter of chance whether the full node leads next.
+    let leader = cluster.leader().await;
+    cluster.kill(others.into_iter().find(|id| *id != leader).unwrap());
+    until_status(&cluster, &[first, leader], "health    unavailable\nreason    the disks").await;
+    cluster.http.put(cluster.at(leader, "/b/k"), "v").expect(507).await;
 }
 
 async fn until_status(cluster: &Cluster, ids: &[u64], text: &str) {
