@@ -125,7 +125,7 @@ async fn check_whole_moments(scenario: &Scenario, cluster: &Cluster, store: &str
     // Each client has been acknowledged once by then.
     let begin = calls.iter().map(|(_, calls)| calls.first().unwrap().1).max().unwrap();
     let end = calls.iter().map(|(_, calls)| calls.last().unwrap().1).max().unwrap();
-    for number in 0..sized(4, 12) {
+    for number in 0..sized(2, 12) {
         let moment = begin + end.duration_since(begin).unwrap().mul_f64(random.f64());
         scenario.figure("moment", humantime::format_rfc3339_nanos(moment));
         let data = scenario.dir().join(format!("moment-{number}"));
@@ -176,7 +176,7 @@ impl Clients {
 
     /// Stops them after some more calls.
     async fn stop(self, cluster: &Cluster) -> Vec<(usize, Vec<Acknowledged>)> {
-        more_calls(cluster, sized(400, 1000)).await;
+        more_calls(cluster, sized(200, 1000)).await;
         self.stop.send_replace(true);
         let mut calls = self.tasks.join_all().await;
         calls.sort();
@@ -220,7 +220,7 @@ async fn any_moment_comes_back_although_leaders_were_killed_sized() {
     let clients = Clients::start(&cluster);
     let mut moments = Vec::new();
     for _ in 0..2 {
-        more_calls(&cluster, sized(400, 1000)).await;
+        more_calls(&cluster, sized(200, 1000)).await;
         moments.push(SystemTime::now());
         // A second writer, and a second base.
         cluster.ok(&format!("backup create {store} --full"));
@@ -348,7 +348,7 @@ async fn a_revision_comes_back_exactly() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_was_away_copies_what_it_missed_too() {
+async fn a_node_that_was_away_copies_what_it_missed_too_sized() {
     let scenario = Scenario::begin("backup-away");
     let store = scenario.dir().join("backups");
     let store = store.to_str().unwrap();
@@ -362,7 +362,7 @@ async fn a_node_that_was_away_copies_what_it_missed_too() {
     };
     write(&cluster, 0).await;
     assert!(cluster.cli(away, &["backup", "create", store]).success);
-    for number in 1..4 {
+    for number in 1..=sized(1, 3) {
         cluster.kill(away);
         write(&cluster, number).await;
         let moment = humantime::format_rfc3339_nanos(SystemTime::now()).to_string();

@@ -32,7 +32,7 @@ async fn a_slow_client_of_many_large_reads_costs_little_memory_sized() {
     let (leader, follower) = (cluster.leader().await, cluster.followers().await[0]);
     cluster.create_bucket(leader, "b", "").await;
     cluster.http.put(cluster.at(leader, "/b/large"), vec![b'v'; 1 << 20]).expect(200).await;
-    for (node, reads) in [(leader, sized(200, 1000)), (follower, sized(100, 200))] {
+    for (node, reads) in [(leader, sized(100, 1000)), (follower, sized(100, 200))] {
         let before = [leader, node].map(|id| memory(&mut cluster, id, "VmRSS:"));
         let body = format!("{{\"get\":\"large\"}}\n{{\"incr\":\"n{node}\"}}\n").repeat(reads);
         let mut stream =

@@ -8,11 +8,10 @@ use cluster_tests::cluster::Cluster;
 use cluster_tests::launch::Launch;
 use cluster_tests::load::{Load, Request};
 use cluster_tests::scenario::Scenario;
+use cluster_tests::tools::sized;
 use cluster_tests::wait;
 
 const CLIENTS: usize = 32;
-const ROUNDS: usize = 3;
-const KEYS_PER_ROUND: u64 = 1_500;
 
 fn key(round: usize, serial: u64) -> String {
     format!("{round}-{serial:08}")
@@ -31,17 +30,17 @@ fn put(round: usize) -> impl Fn(u64) -> Request + Send + Sync + 'static {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_killed_at_once_keep_what_was_acknowledged() {
+async fn all_killed_at_once_keep_what_was_acknowledged_sized() {
     let scenario = Scenario::begin("durability");
     scenario.phase("start three nodes");
     let mut cluster = Launch::of(3).start(&scenario).await;
     cluster.create_bucket(1, "unique", "").await;
     let all = cluster.ids();
     let (mut acked, mut unknown) = (BTreeMap::new(), BTreeMap::new());
-    for round in 1..=ROUNDS {
+    for round in 1..=sized(2, 3) {
         scenario.phase(&format!("round {round}: unique keys, then kill -9 of all three"));
         let load = Load::start(cluster.urls(&all), CLIENTS, i64::MAX, put(round));
-        load.more_acked(KEYS_PER_ROUND, Duration::from_secs(60)).await;
+        load.more_acked(sized(500, 1500), Duration::from_secs(60)).await;
         cluster.kill_all(&all);
         let account = load.stop().await;
         scenario.figure("acknowledged", account.acked.len());

@@ -11,6 +11,7 @@ use cluster_tests::connections::{Connections, Request};
 use cluster_tests::http::Reply;
 use cluster_tests::launch::Launch;
 use cluster_tests::scenario::Scenario;
+use cluster_tests::tools::sized;
 use cluster_tests::wait::{self, holds};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -25,7 +26,6 @@ kvdb.print(value)
 
 const CALLS: u64 = 1_000;
 const CLIENTS: usize = 32;
-const KILLS: usize = 10;
 /// Seed of moments, nodes and pauses, unless `SEED` is in the environment.
 const SEED: u64 = 20_261_124;
 /// Calls that may begin beyond a moment before its leader is dead and back, and the distance of two moments:
@@ -137,7 +137,7 @@ impl Shared {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_thousand_increments_are_a_thousand_whoever_dies() {
+async fn a_thousand_increments_are_a_thousand_whoever_dies_sized() {
     let scenario = Scenario::begin("exactly-once");
     let seed = std::env::var("SEED").map_or(SEED, |seed| seed.parse().unwrap());
     let mut rng = fastrand::Rng::with_seed(seed);
@@ -152,8 +152,8 @@ async fn a_thousand_increments_are_a_thousand_whoever_dies() {
     let answered = run(&scenario, &mut cluster, &moments, &mut rng).await;
     check_sums(&scenario, &cluster, &answered).await;
 
-    scenario.phase("every call once more, by another node");
-    for call in &answered {
+    scenario.phase("calls once more, by another node");
+    for call in answered.iter().step_by(sized(11, 1)) {
         let node = (call.node + 1) % cluster.ids().len();
         ask_again(&cluster, *cluster.ids().get(node).unwrap(), call).await;
     }
@@ -164,7 +164,7 @@ async fn a_thousand_increments_are_a_thousand_whoever_dies() {
     cluster.kill_all(&all);
     all.iter().for_each(|id| cluster.restart(*id));
     cluster.ready().await;
-    for call in answered.iter().step_by(7) {
+    for call in answered.iter().step_by(sized(29, 7)) {
         let id = rng.choice(&all).unwrap();
         ask_again(&cluster, *id, call).await;
     }
@@ -175,7 +175,7 @@ async fn a_thousand_increments_are_a_thousand_whoever_dies() {
 /// The numbers of answers after which a leader is killed.
 fn moments(rng: &mut fastrand::Rng) -> Vec<u64> {
     let mut moments = BTreeSet::new();
-    while moments.len() < KILLS {
+    while moments.len() < sized(4, 10) {
         let moment = rng.u64(10..CALLS - AHEAD);
         if moments.iter().all(|other: &u64| other.abs_diff(moment) >= AHEAD) {
             moments.insert(moment);

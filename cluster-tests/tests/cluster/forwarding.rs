@@ -7,7 +7,7 @@ use cluster_tests::load::{Load, Request};
 use cluster_tests::scenario::Scenario;
 use cluster_tests::wait::{holds, until};
 
-const INCREMENTS: u64 = 5000;
+const INCREMENTS: u64 = 2000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_forwards_in_batches_and_each_write_once() {

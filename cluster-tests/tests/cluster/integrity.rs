@@ -12,6 +12,7 @@ use cluster_tests::launch::{ADMIN_KEY, Launch};
 use cluster_tests::process;
 use cluster_tests::scenario::Scenario;
 use cluster_tests::sse::Parser;
+use cluster_tests::tools::sized;
 use cluster_tests::wait::{holds, until};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -157,7 +158,8 @@ fn check_no_base(cluster: &Cluster, backup: Child, store: &Path, error: &str) {
 /// Changes a row on a node, has it found, and gives the node a new copy.
 /// With `leads`, it leads until then, and the totals of its bucket match the row.
 async fn damage_and_renew(scenario: &Scenario, cluster: &mut Cluster, node: u64, leads: bool) {
-    let slow = if leads { LARGE } else { SMALL };
+    let is_large = leads && sized(false, true);
+    let slow = if is_large { LARGE } else { SMALL };
     add_ballast(cluster, node, slow.values).await;
     scenario.phase("a row changes on a disk, and nothing shows it");
     cluster.agree().await;
@@ -184,7 +186,7 @@ async fn damage_and_renew(scenario: &Scenario, cluster: &mut Cluster, node: u64,
     assert!(checked.stderr.contains("kvdb cluster renew --url"), "{checked:?}");
     clients.finish(cluster, other).await;
     check_no_base(cluster, backup, &store, slow.error);
-    if leads {
+    if is_large {
         cluster
             .until_logged(node, "a copy for a backup broke off: the data of this node is damaged")
             .await;
@@ -234,7 +236,7 @@ async fn restart_and_renew(scenario: &Scenario, cluster: &mut Cluster, node: u64
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_changed_row_is_found_and_mended() {
+async fn a_changed_row_is_found_and_mended_sized() {
     let scenario = Scenario::begin("changed-row");
     let mut cluster = Launch::of(3).start(&scenario).await;
     let leader = cluster.leader().await;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use cluster_tests::cli::Cli;
 use cluster_tests::launch::Launch;
+use cluster_tests::tools::sized;
 use cluster_tests::wait::{holds, until};
 use serde_json::{Value, json};
 
@@ -306,10 +307,10 @@ async fn existing_values_change_only_on_request() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_load_survives_its_own_kill_and_that_of_the_leader() {
+async fn a_load_survives_its_own_kill_and_that_of_the_leader_sized() {
     let mut shop = Shop::start("load-kills", Launch::of(3)).await;
     let expected: BTreeMap<_, _> =
-        (0..60_000).map(|n| (format!("{n:05}"), format!("value {n}"))).collect();
+        (0..sized(20_000, 60_000)).map(|n| (format!("{n:05}"), format!("value {n}"))).collect();
     shop.write("a.json", json!(expected).to_string());
     let mut command = shop.cluster.command(shop.node);
     command.args(["load", "shop", "--key", "s"]).arg(shop.path("a.json"));
@@ -330,7 +331,10 @@ async fn a_load_survives_its_own_kill_and_that_of_the_leader() {
     reaches(&shop, "01000").await;
     drop(first);
     let written = shop.stored("").await.len();
-    assert!(written < 50_000, "the load was too quick to be killed half-way: {written}");
+    assert!(
+        written < expected.len() - 5000,
+        "the load was too quick to be killed half-way: {written}"
+    );
     let version = async |shop: &Shop| {
         shop.request("GET /shop/00000")
             .bearer("s")

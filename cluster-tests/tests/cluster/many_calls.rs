@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 
 /// Clients, and the calls that each makes.
 const CLIENTS: usize = 6;
-static CALLS: LazyLock<usize> = LazyLock::new(|| sized(2000, 4000));
+static CALLS: LazyLock<usize> = LazyLock::new(|| sized(1000, 4000));
 /// Calls that a client sends in one request.
 const GROUP: usize = 500;
 /// Adds a client's number to its list, and one to the sum of all.

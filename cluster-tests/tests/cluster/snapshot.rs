@@ -7,9 +7,9 @@ use cluster_tests::launch::Launch;
 use cluster_tests::load::{Load, Request};
 use cluster_tests::scenario::Scenario;
 use cluster_tests::status::Status;
+use cluster_tests::tools::sized;
 use cluster_tests::wait::{self, holds};
 
-const KEYS: u64 = 200_000;
 const KEYS_PER_CALL: u64 = 500;
 /// Keys written before the follower leaves, deleted while it is away.
 const DOOMED: u64 = 1_000;
@@ -37,8 +37,8 @@ kvdb.print(#keys)
 "#;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn absent_follower_catches_up_by_snapshot() {
-    let scenario = Scenario::begin("snapshot");
+async fn absent_follower_catches_up_by_snapshot_sized() {
+    let (scenario, keys) = (Scenario::begin("snapshot"), sized(30_000, 200_000));
     scenario.phase("start three nodes with short logs");
     let mut cluster = Launch::of(3).snapshot_entries(100).keep_entries(20).start(&scenario).await;
     let leader = cluster.leader().await;
@@ -54,9 +54,9 @@ async fn absent_follower_catches_up_by_snapshot() {
     let before = cluster.status(away).await;
     cluster.kill(away);
 
-    scenario.phase("200,000 keys, and the doomed deleted");
+    scenario.phase("many keys, and the doomed deleted");
     let present = cluster.running();
-    write(&cluster, &present, "key", KEYS).await;
+    write(&cluster, &present, "key", keys).await;
     let run = cluster.at(leader, "/bulk/scripts/delete?prefix=doomed:");
     assert_eq!(cluster.http.post(run, "").follow().expect(200).await.text(), DOOMED.to_string());
     cluster.http.put(cluster.at(leader, "/bulk/changed:0000000"), "new").expect(200).await;
@@ -76,7 +76,7 @@ async fn absent_follower_catches_up_by_snapshot() {
     let caught_up = check_follower(&cluster, away, gone).await;
     scenario.figure("its snapshot stands at", caught_up.snapshot_index.unwrap_or(0));
     let digest = cluster.agree().await;
-    assert_eq!(digest.bucket("bulk").keys, KEYS + KEYS_PER_CALL);
+    assert_eq!(digest.bucket("bulk").keys, keys + KEYS_PER_CALL);
 }
 
 /// The leader writes far more entries during one snapshot than its log usually keeps.
@@ -88,7 +88,7 @@ async fn follower_catches_up_while_clients_write() {
     let leader = cluster.leader().await;
     cluster.create_bucket(leader, "bulk", "").await;
     cluster.put_script(leader, "bulk", "write", WRITE).await;
-    write(&cluster, &[leader], "key", KEYS / 4).await;
+    write(&cluster, &[leader], "key", 50_000).await;
     let away = cluster.followers().await.into_iter().next().unwrap();
     let gone = cluster.status(leader).await.last_log_index.unwrap();
     cluster.kill(away);
@@ -141,7 +141,7 @@ async fn until_purged(cluster: &Cluster, id: u64, gone: u64) {
 async fn check_follower(cluster: &Cluster, away: u64, gone: u64) -> Status {
     for (key, value) in [
         ("key:0000000", "value of 0"),
-        ("key:0199999", "value of 199999"),
+        ("key:0029999", "value of 29999"),
         ("changed:0000000", "new"),
         ("changed:0000001", "value of 1"),
     ] {

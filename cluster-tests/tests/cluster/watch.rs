@@ -8,6 +8,7 @@ use cluster_tests::cluster::Cluster;
 use cluster_tests::launch::Launch;
 use cluster_tests::load::{Load, LoadResult, Request};
 use cluster_tests::scenario::Scenario;
+use cluster_tests::tools::sized;
 use cluster_tests::watcher::{self, Watched, Watcher};
 
 /// Two keys in one command, and now and then a third removed.
@@ -35,7 +36,7 @@ fn write(number: u64) -> Request {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn followers_are_told_the_history_while_leaders_die() {
+async fn followers_are_told_the_history_while_leaders_die_sized() {
     let scenario = Scenario::begin("watch");
     scenario.phase("start three nodes");
     let mut cluster = Launch::of(3).start(&scenario).await;
@@ -50,16 +51,16 @@ async fn followers_are_told_the_history_while_leaders_die() {
     let mut followers: Vec<_> = (0..FOLLOWERS).map(|_| watcher()).collect();
     let load = Load::start(urls.clone(), CLIENTS, i64::MAX, write);
     for _ in 0..2 {
-        load.more_acked(1_000, LIMIT).await;
+        load.more_acked(sized(300, 1_000), LIMIT).await;
         let leader = cluster.leader().await;
         scenario.phase("kill -9 of the leader, which comes back");
         cluster.kill(leader);
-        load.more_acked(500, LIMIT).await;
+        load.more_acked(sized(150, 500), LIMIT).await;
         cluster.restart(leader);
         cluster.ready().await;
     }
     followers.push(watcher());
-    load.more_acked(500, LIMIT).await;
+    load.more_acked(sized(150, 500), LIMIT).await;
     let account = load.stop().await;
     cluster.ready().await;
 

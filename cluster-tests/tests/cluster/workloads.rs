@@ -13,7 +13,7 @@ use cluster_tests::tools::sized;
 use cluster_tests::workload::{self, Clients, NAMES, Plan, leaves_row};
 
 /// Operations of a run: some seconds at the rate.
-static OPERATIONS: LazyLock<usize> = LazyLock::new(|| sized(2000, 4000));
+static OPERATIONS: LazyLock<usize> = LazyLock::new(|| sized(1000, 4000));
 const RATE: f64 = 800.0;
 /// Maximum time on a busy machine.
 const LIMIT: Duration = Duration::from_secs(120);

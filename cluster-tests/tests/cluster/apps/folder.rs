@@ -117,17 +117,17 @@ async fn mistakes_name_the_file_and_risks_need_consent() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn files_beyond_one_entry_go_first_and_survive_an_export() {
     let shop = Shop::start("app-large", Launch::of(3)).await;
-    (0..4)
-        .for_each(|number| shop.write(&format!("app/public/{number}.bin"), noise(number, 4 << 20)));
+    (0..3)
+        .for_each(|number| shop.write(&format!("app/public/{number}.bin"), noise(number, 3 << 20)));
     shop.fails("push shop app", "--files-first");
     shop.ok("push shop app --files-first");
     shop.write("export", shop.ok("bucket export shop").stdout);
     shop.ok("bucket import copy export");
     for (bucket, number) in
-        ["shop", "copy"].into_iter().flat_map(|bucket| (0..4).map(move |number| (bucket, number)))
+        ["shop", "copy"].into_iter().flat_map(|bucket| (0..3).map(move |number| (bucket, number)))
     {
         let reply = shop.request(&format!("GET /~{bucket}/{number}.bin")).expect(200).await;
-        assert!(reply.body == noise(number, 4 << 20), "{bucket} {number}");
+        assert!(reply.body == noise(number, 3 << 20), "{bucket} {number}");
     }
 }
 

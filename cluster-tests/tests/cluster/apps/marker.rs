@@ -1,7 +1,8 @@
 //! A marker secret passes through every output of a node, and none shows a part of it. Add each new output here.
 
+use std::collections::HashSet;
+
 use cluster_tests::receiver::Receiver;
-use cluster_tests::tools::sized;
 
 use super::*;
 use crate::console::Console;
@@ -13,8 +14,12 @@ const PART: usize = 8;
 
 #[track_caller]
 fn assert_hidden(secret: &str, output: &str, text: &str) {
-    let mut parts = (0..=secret.len() - PART).map(|start| &secret[start..start + PART]);
-    let shown = parts.find(|part| text.contains(part));
+    let parts: HashSet<_> = secret.as_bytes().windows(PART).collect();
+    let shown = text
+        .as_bytes()
+        .windows(PART)
+        .find(|part| parts.contains(part))
+        .map(String::from_utf8_lossy);
     assert_eq!(shown, None, "in {output}: {text}");
 }
 
@@ -49,13 +54,13 @@ async fn assert_hidden_everywhere(shop: &Shop, secret: &str, paths: &[String]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn errors_of_every_length_hide_it_sized() {
+async fn errors_of_every_length_hide_it() {
     let mut random = fastrand::Rng::with_seed(6);
     let long: String = (0..6000).map(|_| random.alphanumeric()).collect();
     for (name, secret) in [("marker-errors", MARKER), ("marker-errors-long", &long)] {
         let shop = start(name, secret).await;
-        let source =
-            "local text = string.rep('.', tonumber(kvdb.var.pad)) .. kvdb.secret('K') .. '.'
+        let source = "local K = kvdb.secret('K')
+            local text = string.rep('.', tonumber(kvdb.var.pad)) .. string.rep(K, 8300 // #K + 1)
             local ways = {
                 assert = function() assert(false, text) end,
                 error = function() error(text) end,
@@ -69,12 +74,10 @@ async fn errors_of_every_length_hide_it_sized() {
         let config = json!({"callable": {"api": {"run_as": "owner"}}});
         let app = json!({"config": config, "scripts": {"api": {"source": source}}, "files": {}});
         shop.push(&app).expect(200).await;
-        // A step is shorter than the marker by two parts, so each cut up to twice the longest message falls within one.
-        let step = if secret == MARKER { MARKER.len() - 2 * PART } else { 2000 };
+        // The copies of the secret are twice as long as the longest message, and the padding moves each cut through one.
         let leader = shop.cluster.status(shop.node).await.leader.unwrap();
-        let ways = ["error", "json", "log", "assert", "table", "index", "require"];
-        for way in ways.into_iter().take(sized(3, ways.len())) {
-            for pad in (0..8300).step_by(step) {
+        for way in ["error", "json", "log", "assert", "table", "index", "require"] {
+            for pad in (0..secret.len()).step_by(secret.len() / 4) {
                 let path = format!("/shop/scripts/api?way={way}&pad={pad}");
                 let call = shop.cluster.http.post(shop.cluster.at(leader, &path), "").bearer("w");
                 assert_hidden(secret, &path, &call.expect(500).await.text());

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use cluster_tests::tools::sized;
 use fastrand::Rng;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -106,7 +107,7 @@ async fn exchange(url: String, request: Vec<u8>) -> (Vec<String>, String) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leader_and_followers_respond_alike() {
+async fn leader_and_followers_respond_alike_sized() {
     let mut shop = Shop::start("same-on-all-nodes", Launch::of(3)).await;
     let config = json!({"main": "api", "get_writes": ["/w/"]});
     shop.push(&json!({"config": config, "scripts": {"api": {"source": ECHO}}, "files": {}}))
@@ -114,14 +115,14 @@ async fn leader_and_followers_respond_alike() {
         .await;
     shop.bind().await;
     let (leader, mut random) = (shop.cluster.leader().await, Rng::with_seed(44));
-    let requests: Vec<_> = (0..300).map(|_| generate(&mut random)).collect();
+    let requests: Vec<_> = (0..sized(120, 300)).map(|_| generate(&mut random)).collect();
     let mut expected = Vec::new();
     for request in &requests {
         expected.push(exchange(shop.cluster.url(leader).to_owned(), request.clone()).await);
     }
     let mut statuses = BTreeMap::<_, usize>::new();
     expected.iter().for_each(|(head, _)| *statuses.entry(head[0].as_str()).or_default() += 1);
-    assert!(statuses["HTTP/1.1 200 OK"] > 120 && statuses.len() > 3, "{statuses:?}");
+    assert!(statuses["HTTP/1.1 200 OK"] > requests.len() / 3 && statuses.len() > 3, "{statuses:?}");
 
     // A follower forwards singly while its stream of batches opens, as after its start.
     let (mut forwarded, mut singly) = (0, 0);

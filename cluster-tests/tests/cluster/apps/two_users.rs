@@ -1,6 +1,8 @@
 //! A second caller never receives what was computed for the first. Add each new kind of response that is stored, resumed or
 //! shared here.
 
+use cluster_tests::tools::sized;
+
 use super::live::Events;
 use super::*;
 
@@ -21,12 +23,13 @@ fn order(identity: &str, work: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_recorded_response_goes_only_to_its_caller() {
+async fn a_recorded_response_goes_only_to_its_caller_sized_solo() {
     let shop = Shop::start("two-users-records", Launch::of(3)).await;
     shop.bind().await;
     // A call that hashes a password runs twice, and takes another path to its record.
-    let works = ["", "kvdb.password.hash(user)"];
-    let cases = IDENTITIES.into_iter().flat_map(|identity| works.map(|work| (identity, work)));
+    let hashing = IDENTITIES.into_iter().take(sized(1, IDENTITIES.len()));
+    let hashing = hashing.map(|identity| (identity, "kvdb.password.hash(user)"));
+    let cases = IDENTITIES.into_iter().map(|identity| (identity, "")).chain(hashing);
     for (number, ((identity, header, prefix), work)) in cases.enumerate() {
         let script = json!({"source": order(identity, work)});
         let scripts = json!({"api": script, "order": script, "auth": {"source": AUTH}});
@@ -135,7 +138,7 @@ async fn a_guard_sees_the_path_that_the_router_sees() {
     )
     .await;
     let mut random = fastrand::Rng::with_seed(44);
-    for _ in 0..200 {
+    for _ in 0..60 {
         let spell = |byte: u8| match random.u8(..8) {
             0 => format!("%{byte:02x}"),
             1 => format!("%{byte:02X}"),

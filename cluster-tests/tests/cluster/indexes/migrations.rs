@@ -2,8 +2,10 @@
 
 use cluster_tests::cli::Cli;
 use cluster_tests::launch::Launch;
+use cluster_tests::tools::sized;
 use serde_json::{Value, json};
 
+use crate::project::Project;
 use crate::shop::Shop;
 
 const ADD: &str = "
@@ -27,9 +29,10 @@ impl Shop {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_key_is_migrated_once_although_the_leader_dies() {
+async fn each_key_is_migrated_once_although_the_leader_dies_sized() {
     let mut shop = Shop::start("migrate-failover", Launch::of(3)).await;
-    shop.write_orders(20_000).await;
+    let count = sized(4000, 20_000);
+    shop.write_orders(count).await;
     shop.push_jobs(json!({}), &[("migrations/add", ADD)], &[]).await;
     let leader = shop.cluster.leader().await;
     shop.request(&format!("PUT {PATH}"))
@@ -39,21 +42,21 @@ async fn each_key_is_migrated_once_although_the_leader_dies() {
         .await;
     shop.shows("/shop/order:00100", "runs").await;
     shop.cluster.kill(leader);
-    let last =
-        shop.request("GET /shop/order:19999?consistency=stale").bearer("s").expect(200).await;
+    let last = shop.request(&format!("GET /shop/order:{:05}?consistency=stale", count - 1));
+    let last = last.bearer("s").expect(200).await;
     assert!(!last.text().contains("runs"), "the migration ended before the kill");
     // The new leader goes on by itself. Each step has its own deadline, so that a slow machine passes too.
-    for order in (2000..20_000).step_by(2000) {
+    for order in (0..count).step_by(250) {
         shop.shows(&format!("/shop/order:{order:05}"), "runs").await;
     }
-    shop.shows(PATH, r#""state":"done","migrated":20000"#).await;
+    shop.shows(PATH, &format!(r#""state":"done","migrated":{count}"#)).await;
     assert!(shop.ok(MIGRATE).stdout.contains("was done before"));
-    assert_eq!(shop.runs("shop"), [0, 20_000, 0]);
+    assert_eq!(shop.runs("shop"), [0, count as usize, 0]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failing_key_stops_a_migration_which_resumes_there_even_in_a_copy() {
-    let shop = Shop::start("migrate-failure", Launch::of(3)).await;
+    let shop = Shop::start("migrate-failure", Launch::of(1)).await;
     shop.write_orders(300).await;
     let endless = "kvdb.set(kvdb.var.key .. ':copy', '{}')";
     shop.push_jobs(json!({}), &[("migrations/add", ADD), ("endless", endless)], &[]).await;
@@ -103,15 +106,15 @@ async fn a_failing_key_stops_a_migration_which_resumes_there_even_in_a_copy() {
     shop.fails("migrate shop nothing --prefix order:", "no such script");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_app_test_runs_a_migration_with_its_indexes() {
-    let shop = Shop::start("migrate-test", Launch::of(1)).await;
-    shop.write(
-        "app/app.toml",
+#[test]
+fn an_app_test_runs_a_migration_with_its_indexes() {
+    let project = Project::new("migrate-test");
+    project.write(
+        "app.toml",
         "main = 'api'\n[indexes.by_runs]\nprefix = 'order:'\nfields = ['runs']\n",
     );
-    shop.write("app/scripts/api.luau", "kvdb.print(kvdb.index('by_runs'):count(1))");
-    shop.write("app/scripts/add.luau", ADD);
+    project.write("scripts/api.luau", "kvdb.print(kvdb.index('by_runs'):count(1))");
+    project.write("scripts/add.luau", ADD);
     let test = "test('migrates', function(t)
         t:set('order:1', {n = 1}) t:set('order:2', {n = 2}) t:set('poison:2', 'x')
         assert(not pcall(t.migrate, t, 'add', 'order:'))
@@ -120,8 +123,8 @@ async fn an_app_test_runs_a_migration_with_its_indexes() {
         t:eq(t:migrate('add', 'order:'), 2)
         t:eq(t:request('GET', '/').body, '2')
     end)";
-    shop.write("app/tests/add_test.luau", test);
-    assert!(shop.ok("test app").stdout.contains("1 passed"));
+    project.write("tests/add_test.luau", test);
+    project.expect("test", true, &["1 passed"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -4,6 +4,7 @@ mod migrations;
 
 use cluster_tests::cli::Cli;
 use cluster_tests::launch::{CLUSTER_SECRET, Launch};
+use cluster_tests::tools::sized;
 use serde_json::{Value, json};
 
 use crate::shop::{Shop, TIMEOUT};
@@ -35,11 +36,11 @@ fn sorted_orders(count: u64) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_build_survives_its_leader_and_a_snapshot_and_matches_the_records() {
-    const COUNT: u64 = 30_000;
+async fn a_build_survives_its_leader_and_a_snapshot_and_matches_the_records_sized() {
+    let count = sized(9000, 30_000);
     let mut shop =
-        Shop::start("index-build", Launch::of(3).snapshot_entries(50).keep_entries(10)).await;
-    shop.write_orders(COUNT).await;
+        Shop::start("index-build", Launch::of(3).snapshot_entries(15).keep_entries(5)).await;
+    shop.write_orders(count).await;
     let leader = shop.cluster.leader().await;
     let definition = json!({"prefix": "order:", "fields": ["state", "total"], "counted": true});
     let create =
@@ -60,21 +61,25 @@ async fn a_build_survives_its_leader_and_a_snapshot_and_matches_the_records() {
     shop.cluster.ready().await;
     shop.cluster.until_logged(4, "snapshot installed").await;
 
-    let sorted = sorted_orders(COUNT);
+    let sorted = sorted_orders(count);
     for node in [leader, 4] {
         shop.node = node;
         assert_eq!(shop.ok("index query shop orders 1").stdout.lines().collect::<Vec<_>>(), sorted);
-        assert_eq!(shop.ok("index count shop orders 1").stdout, "10000\n");
+        assert_eq!(shop.ok("index count shop orders 1").stdout, format!("{}\n", sorted.len()));
         assert_eq!(
-            shop.ok("index query shop orders 1 --skip 7000 --limit 1").stdout.trim(),
-            sorted[7000]
+            shop.ok("index query shop orders 1 --skip 2000 --limit 1").stdout.trim(),
+            sorted[2000]
         );
         assert_eq!(
-            shop.ok(&format!("index rank shop orders {} 1 --reverse", sorted[7000])).stdout,
-            "3000\n"
+            shop.ok(&format!("index rank shop orders {} 1 --reverse", sorted[2000])).stdout,
+            format!("{}\n", sorted.len() - 2000)
         );
     }
-    assert!(shop.ok("index verify shop orders").stdout.contains("30000 records, 30000 entries"));
+    assert!(
+        shop.ok("index verify shop orders")
+            .stdout
+            .contains(&format!("{count} records, {count} entries"))
+    );
     shop.ok("index drop shop orders");
     shop.fails("index count shop orders", "no such index: orders");
     shop.cluster.agree().await;

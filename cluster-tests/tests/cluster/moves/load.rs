@@ -83,7 +83,7 @@ async fn a_large_bucket_moves_under_writes_with_bounded_memory_sized() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_move_outlasts_both_leaders_and_a_purged_log() {
+async fn a_move_outlasts_both_leaders_and_a_purged_log_sized() {
     let scenario = Scenario::begin("move-leaders");
     let launch = || Launch::of(3).snapshot_entries(200).keep_entries(100);
     let (mut old, mut new) = (
@@ -91,7 +91,8 @@ async fn a_move_outlasts_both_leaders_and_a_purged_log() {
         Side::start(&scenario, "new", launch()).await,
     );
     old.create_shop();
-    old.fill(24).await;
+    let mebibytes = sized(12, 24);
+    old.fill(mebibytes).await;
     let (load, mut first) = (increments(&old), old.spawn(&move_to(&new, "--forward")));
     wait::until("a copy", TIMEOUT, async || holds(!new.state().await.is_empty(), String::new))
         .await;
@@ -116,5 +117,5 @@ async fn a_move_outlasts_both_leaders_and_a_purged_log() {
     let output = second.wait_with_output().unwrap();
     assert!(output.status.success(), "{output:?}");
     check(load, &new).await;
-    assert!(new.ok("bucket list shop").stdout.contains("keys=97"));
+    assert!(new.ok("bucket list shop").stdout.contains(&format!("keys={}", 4 * mebibytes + 1)));
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use cluster_tests::contract::read_texts;
 use cluster_tests::session::{Place, Report, Session};
+use cluster_tests::tools::sized;
 use fastrand::Rng;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -105,14 +106,15 @@ async fn with_echo(scenario: &Scenario, name: &str) -> Side {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unusual_requests_and_their_retries_get_the_responses_of_a_bucket_that_has_not_moved() {
+async fn unusual_requests_and_their_retries_get_the_responses_of_a_bucket_that_has_not_moved_sized()
+{
     let scenario = Scenario::begin("forward-generated");
     let (direct, old) = (with_echo(&scenario, "direct").await, with_echo(&scenario, "old").await);
     let new = Side::start(&scenario, "new", Launch::of(1)).await;
     let mut random = Rng::with_seed(setting("SEED"));
     let order = head("POST /~shop/order?n=O'Brien", "kvdb.test") + "Idempotency-Key: k\r\n\r\n";
     let mut requests = vec![order];
-    requests.extend((0..600).map(|number| generate(&mut random, number)));
+    requests.extend((0..sized(200, 600)).map(|number| generate(&mut random, number)));
     let compare = async |requests: &[String]| {
         let (mut accepted, mut differences) = (0, Vec::new());
         for request in requests {
@@ -126,7 +128,7 @@ async fn unusual_requests_and_their_retries_get_the_responses_of_a_bucket_that_h
         assert!(accepted > requests.len() / 4, "only {accepted} requests were accepted");
     };
     scenario.phase("the first half, before the move");
-    compare(&requests[..300]).await;
+    compare(&requests[..requests.len() / 2]).await;
     old.ok(&move_to(&new, "--forward"));
     scenario.phase("their retries, and the second half");
     compare(&requests).await;

@@ -3,6 +3,7 @@
 use std::fs;
 
 use cluster_tests::launch::{CLUSTER_SECRET, Launch};
+use cluster_tests::tools::sized;
 
 use super::Trial;
 
@@ -16,8 +17,10 @@ async fn the_cluster_secret_is_exchanged_one_node_after_the_other_sized_timed() 
     trial.cluster.add_node(4, NEW_SECRET);
     trial.cluster.ready().await;
     round(&mut trial, "the nodes forget the old secret", NEW_SECRET, None).await;
-    round(&mut trial, "the way back: both", NEW_SECRET, Some(CLUSTER_SECRET)).await;
-    round(&mut trial, "the old secret alone", CLUSTER_SECRET, None).await;
+    if sized(false, true) {
+        round(&mut trial, "the way back: both", NEW_SECRET, Some(CLUSTER_SECRET)).await;
+        round(&mut trial, "the old secret alone", CLUSTER_SECRET, None).await;
+    }
     trial.end().await;
 }
 
