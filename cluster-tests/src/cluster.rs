@@ -72,7 +72,6 @@ impl Cluster {
     ///
     /// # Panics
     /// When the directory cannot be made.
-    #[must_use]
     pub fn launch(launch: &Launch, dir: PathBuf) -> Self {
         let places = (1..=launch.nodes)
             .map(|id| Place::on_loopback(id, dir.join(format!("node-{id}"))))
@@ -84,7 +83,6 @@ impl Cluster {
     ///
     /// # Panics
     /// When the directory cannot be made.
-    #[must_use]
     pub fn launch_at(launch: &Launch, dir: PathBuf, places: Vec<Place>) -> Self {
         std::fs::create_dir_all(&dir).expect("the cluster's directory can be made");
         let mut flags = launch.flags.clone();
@@ -254,55 +252,46 @@ impl Cluster {
     }
 
     /// All node ids.
-    #[must_use]
     pub fn ids(&self) -> Vec<u64> {
         self.nodes.iter().map(|node| node.id).collect()
     }
 
     /// All node ids but one.
-    #[must_use]
     pub fn others(&self, id: u64) -> Vec<u64> {
         self.ids().into_iter().filter(|other| *other != id).collect()
     }
 
     /// The client URL of a node.
-    #[must_use]
     pub fn url(&self, id: u64) -> &str {
         &self.node(id).url
     }
 
     /// The address at which a node serves its peers.
-    #[must_use]
     pub fn peer(&self, id: u64) -> &str {
         &self.node(id).peer
     }
 
     /// A node's data directory.
-    #[must_use]
     pub fn data(&self, id: u64) -> &Path {
         &self.node(id).data
     }
 
     /// A node's log.
-    #[must_use]
     pub fn log(&self, id: u64) -> &Path {
         self.node(id).process.log()
     }
 
     /// The last lines of a node's log.
-    #[must_use]
     pub fn log_tail(&self, id: u64) -> String {
         self.node(id).process.log_tail()
     }
 
     /// A path on a node.
-    #[must_use]
     pub fn at(&self, id: u64, path: &str) -> String {
         format!("{}{path}", self.node(id).url)
     }
 
     /// The client URLs of some nodes.
-    #[must_use]
     pub fn urls(&self, ids: &[u64]) -> Vec<String> {
         ids.iter().map(|id| self.node(*id).url.clone()).collect()
     }
@@ -311,7 +300,6 @@ impl Cluster {
     ///
     /// # Panics
     /// When one does not run.
-    #[must_use]
     pub fn pids(&self) -> Vec<u32> {
         self.nodes.iter().map(|node| node.process.pid()).collect()
     }
@@ -554,13 +542,11 @@ impl Cluster {
     ///
     /// # Panics
     /// When the binary cannot be run.
-    #[must_use]
     pub fn cli(&self, id: u64, args: &[&str]) -> CliOutput {
         CliOutput::of(self.command(id).args(args))
     }
 
     /// Prepares a client command against a node, with the admin key.
-    #[must_use]
     pub fn command(&self, id: u64) -> Command {
         let mut command = process::command();
         command.envs(self.env.clone()).env("XDG_STATE_HOME", &self.dir);

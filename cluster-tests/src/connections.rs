@@ -45,13 +45,11 @@ pub struct Request {
     pub path: String,
     /// Headers beside `Host` and `Content-Length`.
     pub headers: Vec<(&'static str, String)>,
-    /// The body.
     pub body: String,
 }
 
 impl Connections {
     /// Sets the timeout of making a connection, and that of each exchange.
-    #[must_use]
     pub fn with_timeouts(connect_timeout: Duration, exchange_timeout: Duration) -> Self {
         Connections { open: BTreeMap::new(), connect_timeout, exchange_timeout }
     }

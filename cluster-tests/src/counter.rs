@@ -29,7 +29,6 @@ impl Counter {
     }
 
     /// Starts clients that increment it until they are stopped.
-    #[must_use]
     pub fn load(&self, urls: Vec<String>, clients: usize) -> Load {
         let path = format!("/{}/scripts/add", self.bucket);
         let request = move |_| Request { method: "POST", path: path.clone(), body: String::new() };

@@ -14,7 +14,6 @@ type Say = dyn Fn(&str) -> String + Send + Sync;
 
 /// The fake node; it ends when it is dropped.
 pub(crate) struct FakeNode {
-    /// Its URL.
     pub(crate) url: String,
     counts: Arc<Counts>,
     _task: JoinSet<()>,

@@ -41,7 +41,6 @@ pub struct FaultyS3 {
 }
 
 /// The environment for an S3 server on loopback, with made-up credentials.
-#[must_use]
 pub fn env(url: &str) -> Vec<(String, String)> {
     [("AWS_ENDPOINT", url), ("AWS_ACCESS_KEY_ID", "tests"), ("AWS_SECRET_ACCESS_KEY", "secret")]
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
@@ -49,7 +48,6 @@ pub fn env(url: &str) -> Vec<(String, String)> {
 }
 
 /// All files below a directory, sorted, without those that are being written.
-#[must_use]
 pub fn files(dir: &Path) -> Vec<PathBuf> {
     let paths = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     let mut found: Vec<_> =
@@ -81,13 +79,11 @@ impl FaultyS3 {
     }
 
     /// Its address, as `HOST:PORT`.
-    #[must_use]
     pub fn address(&self) -> &str {
         self.url.trim_start_matches("http://")
     }
 
     /// The environment with which KVdb finds it.
-    #[must_use]
     pub fn env(&self) -> Vec<(String, String)> {
         env(&self.url)
     }

@@ -31,7 +31,6 @@ pub enum Micro {
 }
 
 /// A step of a transaction (`POST /BUCKET`).
-#[expect(missing_docs, reason = "its fields are what their names say")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
     /// Nothing is done unless the key has this version; `None`: unless it is not there.
@@ -47,7 +46,6 @@ pub enum Step {
 }
 
 /// The answer of one step of a transaction.
-#[expect(missing_docs, reason = "its fields are what their names say")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StepAnswer {
     /// The check holds.
@@ -82,7 +80,6 @@ pub enum Ending {
 }
 
 /// The request of a client. The model ([`crate::model`]) defines its effect.
-#[expect(missing_docs, reason = "its fields are what their names say")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
     /// The value of a key.
@@ -130,7 +127,6 @@ pub enum Action {
 }
 
 /// The answer to a request.
-#[expect(missing_docs, reason = "its fields are what their names say")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
     /// Done; there is nothing to tell.
@@ -168,7 +164,6 @@ pub enum Answer {
 }
 
 /// The known outcome of a call.
-#[expect(missing_docs, reason = "its fields are what their names say")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
     /// It was answered. `revision` is `X-Kvdb-Revision`: that of a call that wrote is its own, that of
@@ -216,13 +211,11 @@ pub struct Operation {
     pub began: Micros,
     /// Time at which the client knew the outcome, or knew that it would stay unknown.
     pub ended: Micros,
-    /// Its outcome.
     pub outcome: Outcome,
 }
 
 impl Step {
     /// The key that it is about.
-    #[must_use]
     pub fn key(&self) -> &str {
         match self {
             Step::Check { key, .. }
@@ -234,7 +227,6 @@ impl Step {
     }
 
     /// Returns true if it can change the state.
-    #[must_use]
     pub fn writes(&self) -> bool {
         !matches!(self, Step::Check { .. } | Step::Get { .. })
     }
@@ -242,7 +234,6 @@ impl Step {
 
 impl Answer {
     /// The value of a key that it shows, with its version.
-    #[must_use]
     pub fn shown(&self) -> Option<(Option<&str>, Option<u64>)> {
         match self {
             Answer::Value { value, version } | Answer::Dated { value, version, .. } => {
@@ -255,7 +246,6 @@ impl Answer {
 
 impl Action {
     /// Returns true if it can change the state. The original of a repeated request has changed it already.
-    #[must_use]
     pub fn writes(&self) -> bool {
         match self {
             Action::Get { .. }
@@ -273,7 +263,6 @@ impl Action {
 
     /// Returns true if the answer is that of an earlier time, with the revision of that time: its place among
     /// other calls proves nothing.
-    #[must_use]
     pub fn is_of_the_past(&self) -> bool {
         matches!(self, Action::Repeat { .. } | Action::GetAt { stale: true, .. })
     }
@@ -281,7 +270,6 @@ impl Action {
 
 impl Operation {
     /// Returns true if it can change the state.
-    #[must_use]
     pub fn writes(&self) -> bool {
         self.action.writes()
     }
@@ -338,7 +326,6 @@ pub struct Observations {
 /// A request that is retried at one node until it succeeds or times out.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Probe {
-    /// The node.
     pub node: u64,
     /// False for a linearizable read.
     pub is_write: bool,
@@ -357,7 +344,6 @@ pub struct Probe {
 pub struct Sample {
     /// The time of its arrival.
     pub at: Micros,
-    /// The node.
     pub node: u64,
     /// The term or revision.
     pub value: u64,
@@ -366,7 +352,6 @@ pub struct Sample {
 /// All rows of a node at the end, read from the node itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Dump {
-    /// The node.
     pub node: u64,
     /// The applied index that its digest belongs to.
     pub applied_index: u64,
@@ -385,12 +370,10 @@ pub struct Verdict {
     pub workload: String,
     /// Number of operations that it judged.
     pub checked: usize,
-    /// Its finding.
     pub finding: Finding,
 }
 
 /// The finding of a checker. Only `Holds` is a pass.
-#[expect(missing_docs, reason = "its fields are what their names say")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Finding {
     /// The history is correct.

@@ -30,13 +30,11 @@ impl Default for Http {
 
 impl Http {
     /// A client whose connections come from this address.
-    #[must_use]
     pub fn from_address(address: IpAddr) -> Self {
         Http::build(Some(address), None)
     }
 
     /// A client that trusts the CA in this file.
-    #[must_use]
     pub fn trusting(ca: &Path) -> Self {
         Http::build(None, Some(ca))
     }
@@ -215,13 +213,11 @@ pub struct Reply {
 
 impl Reply {
     /// A header's value as text.
-    #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name).and_then(|value| value.to_str().ok())
     }
 
     /// The body as text.
-    #[must_use]
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()
     }
@@ -230,7 +226,6 @@ impl Reply {
     ///
     /// # Panics
     /// When it is none.
-    #[must_use]
     pub fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap_or_else(|error| panic!("{error} in {self}"))
     }
@@ -239,7 +234,6 @@ impl Reply {
     ///
     /// # Panics
     /// If there is none.
-    #[must_use]
     pub fn location(&self) -> String {
         let location = self.headers.get(LOCATION).and_then(|value| value.to_str().ok());
         location.unwrap_or_else(|| panic!("no Location in {self}")).to_owned()
@@ -258,7 +252,6 @@ impl std::fmt::Display for Reply {
 pub struct Failure {
     /// True if the request may have arrived.
     pub sent: bool,
-    /// The reason.
     pub reason: String,
 }
 
@@ -275,7 +268,6 @@ pub enum Outcome {
 
 impl Outcome {
     /// Sorts an answer by `X-Kvdb-Applied`. A redirect is taken before anything is proposed.
-    #[must_use]
     pub fn of(answer: Result<Reply, Failure>) -> Self {
         match answer {
             Ok(reply) if reply.status < 300 => Outcome::Done(reply),

@@ -33,7 +33,6 @@ pub struct Launch {
 
 impl Launch {
     /// A cluster of some nodes, with the defaults of the binary.
-    #[must_use]
     pub fn of(nodes: u64) -> Self {
         let (flags, ca, env, binaries, relay) = Default::default();
         Launch { nodes, flags, ca, env, binaries, relay, host_names: false }
@@ -87,7 +86,6 @@ impl Launch {
     }
 
     /// All ways in which the benchmark starts clusters, which campaigns can start theirs in, too.
-    #[must_use]
     pub fn benchmarks() -> [Launch; 2] {
         [Launch::of(3), Launch::of(3).keep_entries(BENCH_KEEP_ENTRIES)]
     }

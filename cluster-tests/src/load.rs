@@ -22,7 +22,6 @@ pub struct Request {
     pub method: &'static str,
     /// Path and query.
     pub path: String,
-    /// The body.
     pub body: String,
 }
 
@@ -69,7 +68,6 @@ impl LoadResult {
     }
 
     /// Acknowledged calls per second.
-    #[must_use]
     pub fn throughput(&self) -> f64 {
         self.acked.len() as f64 / self.elapsed.as_secs_f64()
     }
@@ -78,7 +76,6 @@ impl LoadResult {
     ///
     /// # Panics
     /// When one is none.
-    #[must_use]
     pub fn values(&self) -> Vec<u64> {
         let parse = |body: &str| {
             let value = body.trim().parse();
@@ -137,7 +134,6 @@ pub struct Load {
 impl Load {
     /// Starts clients, spread over the nodes. Each has one call in flight and goes to the next node when
     /// its own does not serve.
-    #[must_use]
     pub fn start(
         urls: Vec<String>,
         clients: usize,
@@ -173,7 +169,6 @@ impl Load {
     }
 
     /// Calls acknowledged so far.
-    #[must_use]
     pub fn acked(&self) -> u64 {
         self.shared.acked.load(Ordering::Relaxed)
     }

@@ -18,7 +18,6 @@ pub struct Bucket {
 
 impl Bucket {
     /// The bucket of a workload at its start: that of the bank has accounts.
-    #[must_use]
     pub fn of(workload: &str) -> Self {
         let mut bucket = Bucket::default();
         if matches!(workload, "bank" | "app") {
@@ -30,7 +29,6 @@ impl Bucket {
     }
 
     /// Its rows with a prefix.
-    #[must_use]
     pub fn rows(&self, prefix: &str) -> Vec<(String, String)> {
         let from = self.rows.range(prefix.to_owned()..);
         from.take_while(|(key, _)| key.starts_with(prefix))
@@ -211,19 +209,16 @@ impl Bucket {
 }
 
 /// The key of an account.
-#[must_use]
 pub fn account_key(account: u64) -> String {
     format!("account/{account}")
 }
 
 /// The key of a list.
-#[must_use]
 pub fn list_key(key: u64) -> String {
     format!("list/{key}")
 }
 
 /// The key of half a pair, `a` or `b`.
-#[must_use]
 pub fn half(pair: u64, name: char) -> String {
     format!("pair/{pair}/{name}")
 }

@@ -25,7 +25,6 @@ impl NodeShim {
     ///
     /// # Panics
     /// If the C compiler fails.
-    #[must_use]
     pub fn build(dir: &Path) -> Self {
         let source = dir.join("node.c");
         fs::write(&source, SOURCE).expect("the shim's source can be written");
@@ -35,7 +34,6 @@ impl NodeShim {
     }
 
     /// Returns a place on loopback whose node loads the library.
-    #[must_use]
     pub fn place(&self, id: u64, data: PathBuf) -> Place {
         self.restore_syncs(id);
         let env = vec![

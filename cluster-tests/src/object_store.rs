@@ -75,7 +75,6 @@ impl ObjectStore {
     }
 
     /// The environment with which KVdb finds it.
-    #[must_use]
     pub fn env(&self) -> Vec<(String, String)> {
         crate::faulty_s3::env(&self.url())
     }

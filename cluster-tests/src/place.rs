@@ -26,7 +26,6 @@ pub struct Place {
 
 impl Place {
     /// A place on loopback, with ports of its own.
-    #[must_use]
     pub fn on_loopback(id: u64, data: PathBuf) -> Self {
         let (port, peer_port) = (free_port(), free_port());
         let host = "127.0.0.1".to_owned();
@@ -44,7 +43,6 @@ const BLOCK: u16 = 20;
 ///
 /// # Panics
 /// When none is left.
-#[must_use]
 pub fn free_port() -> u16 {
     static RESERVED: Mutex<Range<u16>> = Mutex::new(0..0);
     let mut reserved = RESERVED.lock().expect("no port was missing before");

@@ -22,7 +22,6 @@ const TAIL_LINES: usize = 40;
 ///
 /// # Panics
 /// When there is none.
-#[must_use]
 pub fn binary() -> PathBuf {
     if let Some(path) = std::env::var_os("KVDB_BIN") {
         let path = PathBuf::from(path);
@@ -37,14 +36,12 @@ pub fn binary() -> PathBuf {
 }
 
 /// The binary of the released version: `KVDB_RELEASED`, if `make setup-released` has built it.
-#[must_use]
 pub fn released_binary() -> Option<PathBuf> {
     let path = PathBuf::from(std::env::var_os("KVDB_RELEASED")?);
     path.is_file().then_some(path)
 }
 
 /// The version of the released binary, such as `0.3`.
-#[must_use]
 pub fn released_version() -> Option<String> {
     let output = Command::new(released_binary()?).arg("--version").output().ok()?;
     let text = String::from_utf8(output.stdout).ok()?;
@@ -52,13 +49,11 @@ pub fn released_version() -> Option<String> {
 }
 
 /// Returns true for a release, such as `0.3`, whose version is lower than `0.MINOR`.
-#[must_use]
 pub fn is_before(release: &str, minor: u32) -> bool {
     release.strip_prefix("0.").and_then(|own| own.parse().ok()).is_some_and(|own: u32| own < minor)
 }
 
 /// Returns true if the binary under test was built with the feature `mutants`.
-#[must_use]
 pub fn has_failpoints() -> bool {
     static HAS: std::sync::OnceLock<bool> = std::sync::OnceLock::new();
     *HAS.get_or_init(|| {
@@ -68,7 +63,6 @@ pub fn has_failpoints() -> bool {
 }
 
 /// A command of the binary that takes nothing from this process's environment that would configure it.
-#[must_use]
 pub fn command() -> Command {
     command_under(&[], &binary())
 }
@@ -106,7 +100,6 @@ pub struct Process {
 
 impl Process {
     /// A process that has not been started.
-    #[must_use]
     pub fn new(place: &Place, args: Vec<String>, log: PathBuf) -> Self {
         let Place { id, prefix, env, .. } = place.clone();
         let (binaries, wrapper, child) = ([binary()].into(), Vec::new(), None);
@@ -147,7 +140,6 @@ impl Process {
     ///
     /// # Panics
     /// When it does not run.
-    #[must_use]
     pub fn pid(&self) -> u32 {
         self.child.as_ref().unwrap_or_else(|| panic!("node {} does not run", self.id)).id()
     }
@@ -231,14 +223,11 @@ impl Process {
         status
     }
 
-    /// Its log.
-    #[must_use]
     pub fn log(&self) -> &Path {
         &self.log
     }
 
     /// The last lines of its log.
-    #[must_use]
     pub fn log_tail(&self) -> String {
         let log = std::fs::read(&self.log).unwrap_or_default();
         let log = String::from_utf8_lossy(&log);

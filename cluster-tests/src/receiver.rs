@@ -18,9 +18,7 @@ use tokio::task::{JoinHandle, JoinSet};
 pub struct Received {
     /// Its path and query.
     pub path: String,
-    /// Its headers.
     pub headers: HeaderMap,
-    /// Its body.
     pub body: String,
     /// The number of earlier requests with the same path and body.
     pub repeats: usize,
@@ -30,7 +28,6 @@ pub struct Received {
 
 impl Received {
     /// A header; empty if it is missing.
-    #[must_use]
     pub fn header(&self, name: &str) -> &str {
         self.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
     }
@@ -48,7 +45,6 @@ struct State {
 /// The server. A response's body is the request's `Authorization`, as some services echo it, or else its body. The header
 /// `x-delay-ms` of a request delays its response.
 pub struct Receiver {
-    /// Its URL.
     pub url: String,
     state: Arc<State>,
     task: JoinHandle<()>,
@@ -78,7 +74,6 @@ impl Receiver {
     }
 
     /// The requests whose path has a prefix, in the order of their arrival.
-    #[must_use]
     pub fn requests(&self, prefix: &str) -> Vec<Received> {
         let requests = self.state.requests.lock().expect("no holder panics");
         requests.iter().filter(|request| request.path.starts_with(prefix)).cloned().collect()

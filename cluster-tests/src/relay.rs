@@ -45,13 +45,11 @@ pub struct Link {
 
 impl Link {
     /// A link with this round-trip time.
-    #[must_use]
     pub fn delayed(round_trip: Duration) -> Self {
         Link { round_trip, ..Link::default() }
     }
 
     /// A link that delivers nothing.
-    #[must_use]
     pub fn cut() -> Self {
         Link { is_cut: true, ..Link::default() }
     }
@@ -69,7 +67,6 @@ impl Link {
 ///
 /// # Panics
 /// If the ID is above 255.
-#[must_use]
 pub fn source_address(id: u64) -> Ipv4Addr {
     Ipv4Addr::new(127, 0, 1, u8::try_from(id).expect("a relayed node has a small ID"))
 }
@@ -104,7 +101,6 @@ fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
 
 impl Relay {
     /// Creates a relay that accepts connections on this runtime.
-    #[must_use]
     pub fn new(runtime: &Handle) -> Self {
         Relay { runtime: runtime.clone(), state: Arc::default() }
     }
@@ -113,7 +109,6 @@ impl Relay {
     ///
     /// # Panics
     /// If the relay cannot listen.
-    #[must_use]
     pub fn address(&self, id: u64, port: u16) -> SocketAddr {
         let open = || {
             let _runtime = self.runtime.enter();

@@ -24,7 +24,6 @@ impl Scenario {
     ///
     /// The nodes of a test share one disk with all other programs. While the kernel writes back or discards the files of a
     /// build, which may be minutes after that build, a sync can take most of a second on every node at once.
-    #[must_use]
     pub fn begin(name: &'static str) -> Self {
         // Some tests run programs from their directory.
         let is_usable = statvfs(MEMORY).is_ok_and(|space| {
@@ -40,7 +39,6 @@ impl Scenario {
     }
 
     /// Creates the directory of a test that needs real syncs, or more space than memory has.
-    #[must_use]
     pub fn begin_on_disk(name: &'static str) -> Self {
         Self::begin_in(name, &std::env::temp_dir())
     }
@@ -68,13 +66,11 @@ impl Scenario {
     }
 
     /// The directory that the test may fill; kept when the test fails.
-    #[must_use]
     pub fn dir(&self) -> &Path {
         self.dir.path()
     }
 
     /// The root of the checkout.
-    #[must_use]
     pub fn checkout() -> PathBuf {
         Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
     }

@@ -121,7 +121,6 @@ impl Session {
     }
 
     /// The owner's key in its policy.
-    #[must_use]
     pub fn secret(&self) -> Option<&str> {
         self.policy.split('&').find_map(|field| field.strip_prefix("secret_key="))
     }
@@ -304,7 +303,6 @@ fn unescape(text: &str) -> String {
 }
 
 /// The date in UTC, as `YYYY-MM-DD`.
-#[must_use]
 pub fn today() -> String {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     date(since.as_secs() / 86_400)

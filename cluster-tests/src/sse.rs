@@ -13,13 +13,11 @@ pub struct Event(pub String);
 
 impl Event {
     /// The first value of a field, such as `event` or `id`.
-    #[must_use]
     pub fn field(&self, name: &str) -> Option<&str> {
         self.values(name).next()
     }
 
     /// The lines of its data.
-    #[must_use]
     pub fn data(&self) -> String {
         self.values("data").collect::<Vec<_>>().join("\n")
     }

@@ -48,7 +48,6 @@ pub struct Backup {
 
 impl Status {
     /// The ids of the members with a role, in order.
-    #[must_use]
     pub fn ids(&self, role: &str) -> Vec<u64> {
         let mut ids: Vec<u64> =
             self.members.iter().filter(|member| member.role == role).map(|m| m.id).collect();
@@ -86,7 +85,6 @@ impl Digest {
     ///
     /// # Panics
     /// When there is no such bucket.
-    #[must_use]
     pub fn bucket(&self, name: &str) -> &BucketDigest {
         let bucket = self.buckets.iter().find(|bucket| bucket.name == name);
         bucket.unwrap_or_else(|| panic!("no bucket `{name}` in {self:?}"))
@@ -96,11 +94,8 @@ impl Digest {
 /// A bucket's part of a digest.
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
 pub struct BucketDigest {
-    /// Its name.
     pub name: String,
-    /// Its revision.
     pub revision: u64,
-    /// Its keys.
     pub keys: u64,
     /// Digest of its rows.
     pub digest: String,

@@ -14,7 +14,6 @@ use crate::process;
 ///
 /// # Panics
 /// When the file holds no CA.
-#[must_use]
 pub fn config(ca: Option<&Path>) -> ClientConfig {
     let mut roots = RootCertStore::empty();
     if let Some(path) = ca {
@@ -38,7 +37,6 @@ impl Certificates {
     ///
     /// # Panics
     /// When a file cannot be written.
-    #[must_use]
     pub fn create(dir: PathBuf) -> Self {
         let certificates = Certificates(dir);
         certificates.run(&["ca"]);
@@ -61,13 +59,11 @@ impl Certificates {
     }
 
     /// The path of a file.
-    #[must_use]
     pub fn path(&self, name: &str) -> PathBuf {
         self.0.join(name)
     }
 
     /// The same as text.
-    #[must_use]
     pub fn text(&self, name: &str) -> String {
         self.path(name).display().to_string()
     }

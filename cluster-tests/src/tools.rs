@@ -8,7 +8,6 @@ use std::process::Command;
 
 /// Returns the size of a long test: `full` in `make test-full`, otherwise `small`. That target selects the tests whose
 /// names have the word `_sized`.
-#[must_use]
 pub fn sized<T>(small: T, full: T) -> T {
     if env::var_os("KVDB_TEST_FULL").is_some() { full } else { small }
 }
@@ -43,7 +42,6 @@ pub fn skip(reason: &str) {
 }
 
 /// Returns true if a program is on the `PATH`; otherwise skips the test.
-#[must_use]
 pub fn has(program: &str) -> bool {
     let found = Command::new(program).arg("--version").output().is_ok();
     if !found {
@@ -53,13 +51,11 @@ pub fn has(program: &str) -> bool {
 }
 
 /// Returns a tool that `.ci/setup/tools.sh` installs; otherwise skips the test.
-#[must_use]
 pub fn tool(path: &str) -> Option<PathBuf> {
     installed("KVDB_TOOLS", path, "make setup-clients")
 }
 
 /// Returns the binary of a release, such as `0.1`; otherwise skips the test.
-#[must_use]
 pub fn release(version: &str) -> Option<PathBuf> {
     installed("KVDB_RELEASES", &format!("kvdb-{version}"), "make setup-released")
 }

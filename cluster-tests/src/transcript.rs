@@ -40,7 +40,6 @@ pub struct Transcript {
 pub struct Step {
     /// Its line in the document.
     pub line: usize,
-    /// The command.
     pub command: String,
     /// The expected output.
     pub expected: Vec<String>,
@@ -48,7 +47,6 @@ pub struct Step {
 
 impl Transcript {
     /// Finds the transcripts in a Markdown document.
-    #[must_use]
     pub fn of_document(text: &str) -> Self {
         let mut steps = Vec::new();
         let mut lines = text.lines().zip(1..);
@@ -69,7 +67,6 @@ impl Transcript {
     ///
     /// # Panics
     /// If no shell can be run.
-    #[must_use]
     pub fn run(&self, dir: &Path, replace: &[(&str, String)]) -> Vec<String> {
         let mut script = String::from("exec 2>&1\n");
         for step in &self.steps {

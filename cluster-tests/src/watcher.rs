@@ -48,7 +48,6 @@ pub struct Watched {
 
 impl Watched {
     /// The keys and their values after all commands.
-    #[must_use]
     pub fn folded(&self) -> BTreeMap<&str, &str> {
         let mut keys = BTreeMap::new();
         for (key, value) in self.commits.iter().flat_map(|commit| &commit.changes) {
@@ -84,7 +83,6 @@ pub struct Watcher {
 
 impl Watcher {
     /// Watches a bucket from the revision after `since`, at any of these nodes.
-    #[must_use]
     pub fn start(urls: Vec<String>, bucket: &str, since: u64) -> Self {
         let (until, reached) = watch::channel(u64::MAX);
         let (bucket, urls) = (bucket.to_owned(), watch::channel(urls).1);
@@ -250,7 +248,6 @@ fn key(data: &Value) -> Result<String, String> {
 }
 
 /// A value as text, also if it was sent without quotes.
-#[must_use]
 pub fn text(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }

@@ -26,7 +26,6 @@ pub struct CpuTime {
 
 impl CpuTime {
     /// Reads the current value.
-    #[must_use]
     pub fn now() -> Self {
         CpuTime::parse(&fs::read_to_string("/proc/stat").unwrap_or_default())
     }
@@ -41,7 +40,6 @@ impl CpuTime {
 }
 
 /// Returns the processor time of this process and of its current and former descendants, in seconds.
-#[must_use]
 pub fn family_cpu_seconds() -> f64 {
     let parents = parents();
     let (mut pending, mut seconds) = (vec![std::process::id()], 0.0);
@@ -54,7 +52,6 @@ pub fn family_cpu_seconds() -> f64 {
 }
 
 /// Returns the processor time of a process, in seconds.
-#[must_use]
 pub fn cpu_seconds(pid: u32) -> f64 {
     cpu_fields(pid, 2)
 }
@@ -72,7 +69,6 @@ fn fields_after_name(stat: &str) -> Vec<&str> {
 }
 
 /// Returns the process ids of all children of this process.
-#[must_use]
 pub fn children() -> Vec<u32> {
     children_of(std::process::id(), &parents()).collect()
 }
@@ -92,13 +88,11 @@ fn parents() -> Vec<(u32, u32)> {
 }
 
 /// Returns the resident memory of a process, in bytes.
-#[must_use]
 pub fn resident_bytes(pid: u32) -> f64 {
     value_of(&format!("/proc/{pid}/status"), "VmRSS:") * 1024.0
 }
 
 /// Returns the most memory that a process has had resident.
-#[must_use]
 pub fn peak_resident_bytes(pid: u32) -> f64 {
     value_of(&format!("/proc/{pid}/status"), "VmHWM:") * 1024.0
 }
@@ -111,7 +105,6 @@ fn value_of(path: &str, name: &str) -> f64 {
 }
 
 /// Measures how often per second a page can be appended to a file and synced.
-#[must_use]
 pub fn fdatasync_rate(dir: &Path, duration: Duration) -> f64 {
     let path = dir.join("probe");
     let syncs = syncs_within(&path, duration).unwrap_or(0);
@@ -148,7 +141,6 @@ pub struct Machine {
 
 impl Machine {
     /// Describes this machine, with the data in this directory.
-    #[must_use]
     pub fn here(data: &Path) -> Self {
         let cpu = first_value("/proc/cpuinfo", "model name", ':');
         let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
@@ -182,13 +174,11 @@ fn disk_of(dir: &Path) -> String {
 }
 
 /// Returns true if the directory is in memory, where a sync costs nothing.
-#[must_use]
 pub fn in_memory(dir: &Path) -> bool {
     ["tmpfs", "ramfs"].iter().any(|kind| disk_of(dir).starts_with(kind))
 }
 
 /// Returns the version number that a program prints for this flag.
-#[must_use]
 pub fn version(program: &Path, flag: &str) -> Option<String> {
     let output = Command::new(program).arg(flag).output().ok()?;
     version_number(&String::from_utf8_lossy(&[output.stdout, output.stderr].concat()))

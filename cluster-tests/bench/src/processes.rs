@@ -8,7 +8,6 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 /// Finds a program in `PATH`.
-#[must_use]
 pub fn find_program(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
     std::env::split_paths(&path).map(|dir| dir.join(name)).find(|path| path.is_file())
@@ -21,7 +20,6 @@ pub fn require_program(name: &str) -> Result<PathBuf, String> {
 
 /// Returns the words to put before a program's name so that the program dies with the thread that starts it;
 /// none if `setpriv` is not installed.
-#[must_use]
 pub fn die_with_parent() -> Vec<String> {
     if find_program("setpriv").is_none() {
         return Vec::new();
@@ -79,7 +77,6 @@ impl Process {
     }
 
     /// Returns the process id; 0 if it was never started.
-    #[must_use]
     pub fn pid(&self) -> u32 {
         self.child.as_ref().map_or(0, std::process::Child::id)
     }
@@ -99,7 +96,6 @@ impl Process {
     }
 
     /// Returns the last line of the log.
-    #[must_use]
     pub fn last_log_line(&self) -> String {
         let log = std::fs::read(&self.log).unwrap_or_default();
         String::from_utf8_lossy(&log).lines().last().unwrap_or_default().to_owned()

@@ -17,7 +17,6 @@ impl RunDir {
     }
 
     /// Returns the path.
-    #[must_use]
     pub fn path(&self) -> &Path {
         &self.dir
     }

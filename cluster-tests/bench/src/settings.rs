@@ -62,19 +62,16 @@ impl Settings {
     }
 
     /// Returns `quick` for a quick run, else `full`.
-    #[must_use]
     pub fn scaled<T>(&self, full: T, quick: T) -> T {
         if self.quick { quick } else { full }
     }
 
     /// Plans a closed loop with this number of clients.
-    #[must_use]
     pub fn closed(&self, clients: usize) -> Plan {
         Plan { clients, pace: Pace::Closed, warmup: self.warmup, duration: self.duration }
     }
 
     /// Plans an open loop at this rate.
-    #[must_use]
     pub fn open(&self, per_second: f64) -> Plan {
         Plan { pace: Pace::Open { per_second }, ..self.closed(CLIENTS) }
     }

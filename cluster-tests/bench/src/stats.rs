@@ -20,7 +20,6 @@ pub enum Direction {
 
 impl Direction {
     /// Returns the sign that is written before a target.
-    #[must_use]
     pub fn sign(self) -> char {
         match self {
             Direction::AtLeast => '≥',
@@ -30,7 +29,6 @@ impl Direction {
     }
 
     /// Returns true if the ratio meets the target.
-    #[must_use]
     pub fn met(self, ratio: f64, target: f64) -> bool {
         match self {
             Direction::AtLeast => ratio >= target,
@@ -53,7 +51,6 @@ pub struct Round {
 
 impl Round {
     /// Returns ours ÷ theirs; NaN if there is nothing to divide by.
-    #[must_use]
     pub fn ratio(&self) -> f64 {
         if self.peer > 0.0 { self.ours / self.peer } else { f64::NAN }
     }
@@ -74,7 +71,6 @@ const NOISY_CORES: f64 = 0.25;
 
 impl Noise {
     /// Combines two measurements: the worse of each figure.
-    #[must_use]
     pub fn with(self, other: Noise) -> Noise {
         let (a, b) = (self.fdatasync, other.fdatasync);
         Noise {
@@ -84,7 +80,6 @@ impl Noise {
     }
 
     /// Returns true if unrelated processes used much of the machine.
-    #[must_use]
     pub fn is_noisy(&self) -> bool {
         self.other_cores > NOISY_CORES
     }
@@ -92,7 +87,6 @@ impl Noise {
 
 /// Returns the middle value; for an even count, the mean of the two in the middle; for none, NaN. NaNs are
 /// skipped.
-#[must_use]
 pub fn median(values: impl IntoIterator<Item = f64>) -> f64 {
     let mut sorted: Vec<f64> = values.into_iter().filter(|value| !value.is_nan()).collect();
     sorted.sort_by(f64::total_cmp);
@@ -106,7 +100,6 @@ pub fn median(values: impl IntoIterator<Item = f64>) -> f64 {
 }
 
 /// Returns a 95% confidence interval of the median, whatever the distribution. With up to eight values, that is their range.
-#[must_use]
 pub fn median_interval(values: impl IntoIterator<Item = f64>) -> Option<(f64, f64)> {
     let mut sorted: Vec<f64> = values.into_iter().filter(|value| !value.is_nan()).collect();
     sorted.sort_by(f64::total_cmp);
@@ -138,7 +131,6 @@ pub struct Summary {
 
 impl Summary {
     /// Summarizes rounds. Of an even number, the two in the middle are averaged.
-    #[must_use]
     pub fn of(rounds: &[Round]) -> Self {
         let mut sorted = Vec::from_iter(rounds.iter().filter(|round| !round.ratio().is_nan()));
         sorted.sort_by(|a, b| a.ratio().total_cmp(&b.ratio()));
@@ -151,7 +143,6 @@ impl Summary {
 }
 
 /// Formats a figure with about three digits: `0.0123`, `1.23`, `123`, `12,345`.
-#[must_use]
 pub fn format_figure(value: f64) -> String {
     match value.abs() {
         _ if value.is_nan() => "-".to_owned(),

@@ -98,7 +98,6 @@ const TROUBLES: [(&str, &str); 6] = [
 
 /// The result of the hunt for one mutant.
 pub struct MutantResult {
-    /// The mutant.
     pub mutant: &'static str,
     /// The checker that found it.
     pub found_by: Option<String>,
@@ -112,7 +111,6 @@ pub struct MutantResult {
 
 impl MutantResult {
     /// Returns true if a named checker found the bug, and nothing else.
-    #[must_use]
     pub fn is_caught(&self) -> bool {
         self.found_by.is_some() && self.is_control_clean
     }
@@ -135,13 +133,11 @@ impl fmt::Display for MutantResult {
 }
 
 /// Returns true if there is a mutant of this name.
-#[must_use]
 pub fn is_known(name: &str) -> bool {
     MUTANTS.iter().any(|row| row.0 == name)
 }
 
 /// Returns the names of all mutants.
-#[must_use]
 pub fn mutant_names() -> Vec<String> {
     MUTANTS.iter().map(|row| row.0.to_owned()).collect()
 }

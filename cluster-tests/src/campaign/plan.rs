@@ -27,7 +27,6 @@ const IDLE_WORKLOADS: [&str; 5] = ["register", "counter", "set", "append", "bank
 /// The settings of one history.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Its name.
     pub name: String,
     /// The seed of its schedule and its clients.
     pub seed: u64,
@@ -35,7 +34,6 @@ pub struct Plan {
     pub nodes: u64,
     /// Time under load.
     pub time: Duration,
-    /// Its workloads.
     pub workloads: Vec<String>,
     /// Clients of each.
     pub clients: usize,

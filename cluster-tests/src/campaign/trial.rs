@@ -37,7 +37,6 @@ const SERVES: Duration = Duration::from_secs(20);
 /// The settings of a trial of faults.
 #[derive(Clone, Debug)]
 pub struct Trial {
-    /// The kinds.
     pub kinds: Vec<&'static Kind>,
     /// Nodes of the cluster.
     pub nodes: u64,
@@ -66,7 +65,6 @@ pub struct TrialResult {
 
 impl TrialResult {
     /// Returns true if nothing failed and something passed.
-    #[must_use]
     pub fn passed(&self) -> bool {
         self.failed.is_empty() && self.passed > 0
     }

@@ -105,7 +105,6 @@ const CHECKERS: &[(&str, Checker, &[&str])] = &[
 
 /// Judges a run: each workload by each checker that fits it, and the replicas. Of the faults, only those
 /// matter that suspend a promise: moved clocks, and delayed messages.
-#[must_use]
 pub fn judge(operations: &[Operation], dumps: &[Dump], faults: &[FaultRecord]) -> Vec<Verdict> {
     let mut verdicts = Vec::new();
     let workloads: BTreeSet<&str> = operations.iter().map(|op| op.workload.as_str()).collect();

@@ -25,7 +25,6 @@ type Rule = fn(&Period, &Range<Micros>) -> Result<usize, String>;
 const RULES: [(&str, Rule); 3] = [("requests", requests), ("watches", watches), ("term", term)];
 
 /// Returns a verdict for each rule, or none for a history that did not measure progress.
-#[must_use]
 pub fn judge(periods: &[Period]) -> Vec<Verdict> {
     if periods.is_empty() {
         return Vec::new();

@@ -16,7 +16,6 @@ const HOSTED: &str = "https://kvdb.io";
 ///
 /// # Panics
 /// When a file cannot be read.
-#[must_use]
 pub fn curl(scenario: &Scenario, cluster: &Cluster, dir: &Path) -> Vec<String> {
     let transcript = fs::read_to_string(dir.join("curl.md")).expect("the transcript is there");
     let transcript = Transcript::of_document(&transcript);
@@ -32,7 +31,6 @@ pub fn curl(scenario: &Scenario, cluster: &Cluster, dir: &Path) -> Vec<String> {
 }
 
 /// Runs the client, and returns its error output if it failed.
-#[must_use]
 pub fn javascript(client: &Path, base: &str) -> Option<String> {
     let output = Command::new("timeout").args(["60", "node"]).arg(client).arg(base).output();
     let output = output.expect("node was found");

@@ -12,7 +12,6 @@ use std::path::Path;
 ///
 /// # Panics
 /// When one cannot be read.
-#[must_use]
 pub fn read_texts(dir: &Path, extension: &str) -> BTreeMap<String, String> {
     let entries = std::fs::read_dir(dir).unwrap_or_else(|e| panic!("{}: {e}", dir.display()));
     let paths = entries.map(|entry| entry.expect("a folder can be read").path());

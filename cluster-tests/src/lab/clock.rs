@@ -39,13 +39,11 @@ impl Clock {
     }
 
     /// The shim.
-    #[must_use]
     pub fn library(&self) -> &Path {
         &self.library
     }
 
     /// The file with a node's offset, which its process maps.
-    #[must_use]
     pub fn file(&self, id: u64) -> PathBuf {
         self.dir.join(format!("clock-{id}"))
     }

@@ -36,7 +36,6 @@ impl Delays {
     }
 
     /// Adds the library to a node's environment.
-    #[must_use]
     pub fn add_to(&self, mut env: Vec<(String, String)>) -> Vec<(String, String)> {
         let path = |name| self.dir.join(name).display().to_string();
         match env.iter_mut().find(|(name, _)| name == "LD_PRELOAD") {

@@ -64,7 +64,6 @@ impl Disk {
     }
 
     /// Its mount point.
-    #[must_use]
     pub fn path(&self) -> &Path {
         &self.mount
     }
@@ -119,7 +118,6 @@ impl Disk {
     }
 
     /// Returns true if a fault has claimed it.
-    #[must_use]
     pub fn is_claimed(&self) -> bool {
         self.claimed
     }

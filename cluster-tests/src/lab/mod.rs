@@ -67,7 +67,6 @@ impl Lab {
     }
 
     /// The isolation of the nodes.
-    #[must_use]
     pub fn isolation(&self) -> &Isolation {
         &self.isolation
     }
@@ -107,13 +106,11 @@ impl Lab {
     }
 
     /// The directory in which a node's failpoints are armed. It is not on the node's disk, which other faults break.
-    #[must_use]
     pub fn failpoints(&self, id: u64) -> PathBuf {
         self.dir.join(format!("node-{id}/failpoints"))
     }
 
     /// Returns true if a failpoint of a node has an action.
-    #[must_use]
     pub fn has_armed_failpoint(&self, id: u64) -> bool {
         let mut files = std::fs::read_dir(self.failpoints(id)).into_iter().flatten().flatten();
         files.any(|file| file.path().extension().is_none())
@@ -124,7 +121,6 @@ impl Lab {
         self.disks.get_mut(&id).ok_or_else(|| format!("node {id} has no disk of its own"))
     }
 
-    /// The network.
     pub fn network(&self) -> Result<&Network, String> {
         self.network.as_ref().ok_or_else(|| "there are no namespaces".to_owned())
     }
@@ -161,7 +157,6 @@ pub fn run(command: &mut Command) -> Result<String, String> {
 }
 
 /// A command from a line of words separated by blanks.
-#[must_use]
 pub fn shell(line: &str) -> Command {
     let mut words = line.split_whitespace();
     let mut command = Command::new(words.next().unwrap_or("true"));

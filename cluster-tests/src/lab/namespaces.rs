@@ -54,7 +54,6 @@ impl Isolation {
 
 /// A name that no other harness on the machine has: the process id of the one that a person started, which is
 /// not visible inside the namespaces.
-#[must_use]
 pub fn harness_name() -> String {
     std::env::var(INSIDE).unwrap_or_else(|_| std::process::id().to_string())
 }

@@ -36,20 +36,17 @@ impl Network {
     }
 
     /// The address of a node.
-    #[must_use]
     pub fn address(id: u64) -> String {
         format!("10.77.0.{id}")
     }
 
     /// The command that starts a program in a node's namespace. Not `ip netns exec`, which would clone the
     /// mounts, and keep a disk of another node busy.
-    #[must_use]
     pub fn prefix(id: u64) -> Vec<String> {
         vec!["nsenter".to_owned(), format!("--net=/run/netns/n{id}")]
     }
 
     /// A command in a node's namespace; its words are split at blanks.
-    #[must_use]
     pub fn inside(id: u64, line: &str) -> Command {
         shell(&format!("nsenter --net=/run/netns/n{id} {line}"))
     }

@@ -100,7 +100,6 @@ pub struct Kind {
 }
 
 /// Every kind of fault, in the order of the report.
-#[must_use]
 pub fn kinds() -> Vec<&'static Kind> {
     [
         process::KINDS,
@@ -123,7 +122,6 @@ pub fn kinds() -> Vec<&'static Kind> {
 
 /// The kinds for progress histories: each lasts until it is undone, and leaves a known majority intact.
 /// Some are not in [`kinds`], because an addition there changes the schedule of every seed.
-#[must_use]
 pub fn held_kinds() -> Vec<&'static Kind> {
     const SHARED: [&str; 6] = [
         "kill-one",
@@ -171,7 +169,6 @@ pub(crate) fn select(
 }
 
 /// Returns true if undoing a kind needs a quorum, so that it is undone after all others.
-#[must_use]
 pub fn needs_quorum(kind: &Kind) -> bool {
     kind.name == "abort-joint" || membership::KINDS.iter().any(|other| other.name == kind.name)
 }

@@ -76,13 +76,11 @@ pub struct Plan {
     pub seed: u64,
     /// The set-up.
     pub setup: Vec<Setup>,
-    /// The steps.
     pub steps: Vec<Step>,
 }
 
 impl Plan {
     /// Draws a plan. A set-up or steps that are not empty are taken as they are.
-    #[must_use]
     pub fn draw(seed: u64, setup: &[Setup], steps: &[Step]) -> Self {
         let mut random = fastrand::Rng::with_seed(seed);
         let mut kinds = Step::value_variants().to_vec();

@@ -15,7 +15,6 @@ use super::stats::{self, Tally};
 pub struct Summary {
     /// The run's name, and its directory's beside the index.
     pub name: String,
-    /// Its seed.
     pub seed: u64,
     /// The binary under test.
     pub build: String,
@@ -39,7 +38,6 @@ pub struct Summary {
     pub damages: BTreeMap<String, u64>,
     /// Number of verdicts.
     pub verdicts: u64,
-    /// The violations.
     pub violations: Vec<Violation>,
     /// The reasons why a run without violations did not pass, a line each: a checker that could not decide, a
     /// fault that could not be undone, a trouble of the harness, or a missing verdict.
@@ -58,9 +56,7 @@ pub struct FaultCount {
 /// A verdict that a rule was broken.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Violation {
-    /// The checker.
     pub checker: String,
-    /// The workload.
     pub workload: String,
     /// The full description.
     pub what: String,
@@ -68,7 +64,6 @@ pub struct Violation {
 
 impl Summary {
     /// Sums a run up.
-    #[must_use]
     pub fn of(run: &Run) -> Self {
         let of_workload = stats::by_workload(run).into_iter();
         Summary {
@@ -91,13 +86,11 @@ impl Summary {
     }
 
     /// Returns true if everything held, and nothing is unknown.
-    #[must_use]
     pub fn passed(&self) -> bool {
         self.violations.is_empty() && self.unknown.is_empty()
     }
 
     /// The result in words.
-    #[must_use]
     pub fn headline(&self) -> String {
         if self.verdicts == 0 && self.violations.is_empty() {
             return "Nothing was judged".to_owned();
@@ -199,7 +192,6 @@ pub struct Totals {
 
 impl Totals {
     /// Sums up.
-    #[must_use]
     pub fn of<'a>(runs: impl IntoIterator<Item = &'a Summary>) -> Self {
         let mut totals = Totals::default();
         runs.into_iter().for_each(|run| totals.add(run));
@@ -207,7 +199,6 @@ impl Totals {
     }
 
     /// Returns true if everything held in every run, and nothing is unknown.
-    #[must_use]
     pub fn passed(&self) -> bool {
         self.runs > 0 && self.violations == 0 && self.unknown == 0
     }

@@ -58,7 +58,6 @@ impl Clients {
     ///
     /// # Panics
     /// If the plan cannot be carried out: see [`Plan::check`].
-    #[must_use]
     pub fn start(plan: &Plan, nodes: Vec<Node>, start: Instant) -> Self {
         plan.check().unwrap_or_else(|reason| panic!("{reason}"));
         let slots = plan.workloads.len() * plan.clients;
@@ -94,7 +93,6 @@ impl Clients {
     }
 
     /// The number of operations that were answered so far.
-    #[must_use]
     pub fn done(&self) -> u64 {
         self.shared.done.load(Ordering::Relaxed)
     }

@@ -160,7 +160,6 @@ fn scripts(workload: &str) -> &'static [(&'static str, &'static str)] {
 
 /// Answers that the contract does not allow: an unexpected 500, a 400, an unreadable body. Each is a trouble
 /// of the run, even if the checkers find nothing.
-#[must_use]
 pub fn unexpected(operations: &[Operation]) -> Vec<String> {
     let found = operations.iter().filter_map(|operation| match &operation.outcome {
         Outcome::Unknown { reason, .. } if reason.starts_with(UNEXPECTED) => {

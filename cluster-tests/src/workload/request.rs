@@ -13,7 +13,6 @@ use crate::model::ACCOUNTS;
 /// Returns true if an operation leaves the row `op/ID` when it is applied: all scripts and transactions that
 /// write do, and so half of the additions and of the keys that expire; the others are plain `PATCH` and
 /// `PUT`.
-#[must_use]
 pub fn leaves_row(action: &Action, id: u64) -> bool {
     match action {
         Action::Add { .. } | Action::SetFor { .. } => coin(id, 1),

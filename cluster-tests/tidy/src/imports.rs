@@ -32,7 +32,6 @@ struct Crates<'a> {
 pub type Root<'a> = (&'a str, &'a str);
 
 /// The import graph of these crates. Tests are left out.
-#[must_use]
 pub fn graph<'a>(roots: &'a [Root<'a>], sources: &'a [Source]) -> Graph<'a> {
     let files: BTreeMap<&str, &Source> =
         sources.iter().map(|source| (source.path.as_str(), source)).collect();
@@ -130,7 +129,6 @@ impl Module<'_> {
 }
 
 /// The import cycles: each a set of files that all import each other, directly or through others.
-#[must_use]
 pub fn cycles<'a>(graph: &Graph<'a>) -> Vec<BTreeSet<&'a str>> {
     let reach: BTreeMap<&str, BTreeSet<&str>> =
         graph.keys().map(|file| (*file, reachable(graph, file))).collect();

@@ -27,7 +27,6 @@ pub struct Source {
 
 impl Source {
     /// Takes a text as the file of that path.
-    #[must_use]
     pub fn new(path: impl Into<String>, text: impl Into<String>) -> Self {
         let text = text.into();
         let code = blank(&text);
@@ -37,26 +36,22 @@ impl Source {
     }
 
     /// Lines that are not compiled only for tests.
-    #[must_use]
     pub fn shipped_lines(&self) -> usize {
         // `without_tests` marks the lines that it cuts by NUL.
         self.shipped.lines().filter(|line| !line.contains('\0')).count()
     }
 
     /// The modules that it declares as `mod NAME;`, those of tests too.
-    #[must_use]
     pub fn declared_modules(&self) -> Vec<&str> {
         declared_modules(&self.code)
     }
 
     /// The modules that it declares as `mod NAME;` and that are not compiled only for tests.
-    #[must_use]
     pub fn shipped_modules(&self) -> Vec<&str> {
         declared_modules(&self.shipped)
     }
 
     /// The directory that holds the modules that it declares. `is_root`: it is the root of a crate.
-    #[must_use]
     pub fn module_dir(&self, is_root: bool) -> &str {
         match self.path.rsplit_once('/') {
             Some((dir, file)) if is_root || file == "mod.rs" => dir,
@@ -65,13 +60,11 @@ impl Source {
     }
 
     /// The paths in shipped code.
-    #[must_use]
     pub fn paths(&self) -> Vec<ItemPath<'_>> {
         paths::paths(&self.shipped)
     }
 
     /// The second segments of the paths in shipped code that begin with `ROOT::`, with their lines.
-    #[must_use]
     pub fn paths_from(&self, root: &str) -> Vec<(String, usize)> {
         let second = |path: ItemPath<'_>| match path.segments.as_slice() {
             [first, second, ..] if *first == root => {
@@ -85,14 +78,12 @@ impl Source {
     }
 
     /// The lines on which a word stands in shipped code.
-    #[must_use]
     pub fn lines_with(&self, word: &str) -> Vec<usize> {
         let all = words(&self.shipped).into_iter();
         all.filter(|(found, _)| *found == word).map(|(_, at)| self.line_of(at)).collect()
     }
 
     /// The lines of comments that open with one of `words`: the first line of a paragraph counts.
-    #[must_use]
     pub fn comments_that_open_with(&self, words: &[&str]) -> Vec<usize> {
         let mut opens = true;
         let mut found = Vec::new();
@@ -126,7 +117,6 @@ fn is_test(path: &str) -> bool {
 ///
 /// # Panics
 /// When a file cannot be read.
-#[must_use]
 pub fn read(root: &Path, under: &str, ends: &[&str]) -> Vec<Source> {
     let mut paths = vec![root.join(under)];
     let mut sources = Vec::new();

@@ -15,7 +15,6 @@ pub struct GatewayPuts {
 
 impl GatewayPuts {
     /// Chooses among this number of keys.
-    #[must_use]
     pub fn new(keys: u64, random: RandomData) -> Self {
         GatewayPuts { keys, random }
     }
@@ -35,7 +34,6 @@ impl RequestGenerator for GatewayPuts {
 }
 
 /// Returns the body of a request that sets a key.
-#[must_use]
 pub fn put(key: &str, value: &str) -> String {
     format!(r#"{{"key":"{}","value":"{}"}}"#, STANDARD.encode(key), STANDARD.encode(value))
 }

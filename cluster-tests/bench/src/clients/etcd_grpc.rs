@@ -118,7 +118,6 @@ pub struct Channels {
 
 impl Channels {
     /// Shares channels between this number of clients, and between the members in turn.
-    #[must_use]
     pub fn new(urls: Vec<String>, clients: usize) -> Self {
         Channels { urls, clients, made: RefCell::new(Vec::new()) }
     }
@@ -146,7 +145,6 @@ pub struct EtcdClient {
 
 impl EtcdClient {
     /// Creates a client of this channel.
-    #[must_use]
     pub fn new(etcd: EtcdChannel, operation: Operation, random: RandomData) -> Self {
         EtcdClient { etcd, operation, random }
     }

@@ -198,21 +198,18 @@ pub struct UnlockResponse {
 }
 
 /// Creates an operation that reads a key.
-#[must_use]
 pub fn get(key: &str) -> RequestOp {
     let range = RangeRequest { key: key.into(), ..RangeRequest::default() };
     RequestOp { request: Some(Operation::Range(range)) }
 }
 
 /// Creates an operation that sets a key.
-#[must_use]
 pub fn put(key: &str, value: impl Into<Vec<u8>>) -> RequestOp {
     let put = PutRequest { key: key.into(), value: value.into() };
     RequestOp { request: Some(Operation::Put(put)) }
 }
 
 /// Creates the condition that a key was last written at a revision.
-#[must_use]
 pub fn unchanged(key: &str, mod_revision: i64) -> Compare {
     Compare { result: 0, target: MOD, key: key.into(), mod_revision: Some(mod_revision) }
 }

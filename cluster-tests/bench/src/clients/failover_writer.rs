@@ -26,7 +26,6 @@ pub struct FailoverWriter<R> {
 
 impl<R: RequestGenerator> FailoverWriter<R> {
     /// Creates a writer that starts with this node, modulo the number of nodes.
-    #[must_use]
     pub fn new(urls: Vec<String>, node: usize, requests: R, log: WriteLog) -> Self {
         FailoverWriter { urls, node, connection: None, request: Request::default(), requests, log }
     }

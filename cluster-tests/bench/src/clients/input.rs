@@ -30,19 +30,16 @@ pub enum Operation {
 }
 
 /// Returns the key with this number, for values.
-#[must_use]
 pub fn key(number: u64) -> String {
     format!("k{number:015}")
 }
 
 /// Returns the key with this number, for values of another size: other rows read the usual ones.
-#[must_use]
 pub fn sized_key(number: u64) -> String {
     format!("s{number:015}")
 }
 
 /// Returns the key with this number, for accounts.
-#[must_use]
 pub fn account(number: u64) -> String {
     format!("a{number:015}")
 }
@@ -83,7 +80,6 @@ const CHARACTERS: usize = 10;
 
 impl RandomData {
     /// Creates the generator of one client. The seed differs from run to run.
-    #[must_use]
     pub fn new(seed: u64, client: usize) -> Self {
         RandomData {
             random: Random::new(seed, client as u64),

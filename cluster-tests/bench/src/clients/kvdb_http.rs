@@ -49,7 +49,6 @@ pub struct KvdbRequests {
 
 impl KvdbRequests {
     /// Creates requests for an operation, in the bucket that holds its keys.
-    #[must_use]
     pub fn new(operation: Operation, random: RandomData) -> Self {
         KvdbRequests { bucket: bucket_of(operation), operation, random }
     }
@@ -179,7 +178,6 @@ pub async fn connect(
 }
 
 /// Returns the body of a transaction that sets keys.
-#[must_use]
 pub fn transaction(sets: impl Iterator<Item = (String, String)>) -> String {
     let sets: Vec<String> =
         sets.map(|(key, value)| format!(r#"{{"set":"{key}","value":"{value}"}}"#)).collect();

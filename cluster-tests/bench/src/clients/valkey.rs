@@ -172,7 +172,6 @@ pub struct PipelinedValkeyClient {
 
 impl PipelinedValkeyClient {
     /// Creates a client that sends these commands.
-    #[must_use]
     pub fn new(commands: ValkeyCommands) -> Self {
         PipelinedValkeyClient { commands, expected: Vec::new() }
     }

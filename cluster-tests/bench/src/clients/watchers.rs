@@ -46,7 +46,6 @@ impl Watchers {
     }
 
     /// Counts the `commit` events of all watches so far.
-    #[must_use]
     pub fn count(&self) -> usize {
         self.received.commits.lock().len()
     }

@@ -26,7 +26,6 @@ const INSERTS: u64 = 1_000_000;
 const CLIENTS: u64 = 10_000;
 
 /// Returns the key of the record with this number.
-#[must_use]
 pub fn record(number: u64) -> String {
     format!("y{number:015}")
 }
@@ -85,7 +84,6 @@ pub struct Steps {
 
 impl Steps {
     /// Creates the steps of a client; `records` are there at the beginning.
-    #[must_use]
     pub fn new(mix: Mix, records: u64, seed: u64, client: usize) -> Self {
         let client_number = client as u64;
         // Behind the records that are there. Each run has a range of its own, and so has each client.
@@ -148,7 +146,6 @@ pub struct YcsbRequests {
 
 impl YcsbRequests {
     /// Creates the requests of a client.
-    #[must_use]
     pub fn new(steps: Steps) -> Self {
         YcsbRequests { steps, length: None }
     }
@@ -191,7 +188,6 @@ pub struct YcsbEtcd {
 
 impl YcsbEtcd {
     /// Creates a client of this channel.
-    #[must_use]
     pub fn new(etcd: EtcdChannel, steps: Steps) -> Self {
         YcsbEtcd { etcd, steps }
     }

@@ -40,19 +40,16 @@ pub enum ValueKind {
 
 impl Dataset {
     /// Keys with random values of the usual size.
-    #[must_use]
     pub fn values(bucket: &'static str, keys: Range<u64>) -> Self {
         Dataset { bucket, keys, kind: ValueKind::Random(VALUE_BYTES) }
     }
 
     /// Accounts, numbered from 0.
-    #[must_use]
     pub fn accounts(bucket: &'static str, accounts: u64) -> Self {
         Dataset { bucket, keys: 0..accounts, kind: ValueKind::Balance }
     }
 
     /// Records of YCSB, numbered from 0.
-    #[must_use]
     pub fn records(bucket: &'static str, records: u64) -> Self {
         Dataset { bucket, keys: 0..records, kind: ValueKind::Record }
     }

@@ -73,7 +73,6 @@ impl NginxServer {
     }
 
     /// Returns the URL that the server listens on.
-    #[must_use]
     pub fn url(&self) -> &str {
         &self.url
     }

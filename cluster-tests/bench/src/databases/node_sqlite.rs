@@ -38,7 +38,6 @@ impl NodeSqlite {
     }
 
     /// Returns the URL that the server listens on.
-    #[must_use]
     pub fn url(&self) -> &str {
         &self.url
     }

@@ -62,13 +62,11 @@ impl ValkeyServers {
     }
 
     /// Returns the address of the primary.
-    #[must_use]
     pub fn address(&self) -> &str {
         &self.address
     }
 
     /// Returns the SHA1 by which the transfer script is called.
-    #[must_use]
     pub fn script(&self) -> &str {
         &self.script
     }

@@ -22,7 +22,6 @@ pub use run::{counted_runs, run};
 pub use table::{Difference, Table, Verdict, compare, passes};
 
 /// Returns the path of the table.
-#[must_use]
 pub fn baseline_path() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("instructions.txt")
 }

@@ -10,7 +10,6 @@ const COUNTED_CALLS: u64 = 400;
 const COUNTED_RUNS: u64 = 50;
 
 /// Returns the number of counted runs of a microbenchmark.
-#[must_use]
 pub fn counted_runs(benchmark: &Microbenchmark) -> u64 {
     (COUNTED_CALLS / benchmark.calls).max(COUNTED_RUNS)
 }

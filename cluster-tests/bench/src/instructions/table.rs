@@ -32,7 +32,6 @@ impl Table {
     }
 
     /// Returns the figure of a microbenchmark.
-    #[must_use]
     pub fn get(&self, name: &str) -> Option<u64> {
         self.rows.iter().find(|(row, _)| row == name).map(|(_, figure)| *figure)
     }
@@ -84,7 +83,6 @@ pub enum Verdict {
 
 impl Verdict {
     /// Returns true if the comparison fails.
-    #[must_use]
     pub fn fails(self) -> bool {
         matches!(self, Verdict::Rose | Verdict::New | Verdict::Gone)
     }
@@ -92,7 +90,6 @@ impl Verdict {
 
 impl Difference {
     /// Returns the meaning.
-    #[must_use]
     pub fn verdict(&self) -> Verdict {
         match (self.before, self.now) {
             (Some(before), Some(now)) if now > before + before / TOLERANCE => Verdict::Rose,
@@ -129,13 +126,11 @@ impl fmt::Display for Difference {
 }
 
 /// Returns true if no microbenchmark costs more, and both tables have the same microbenchmarks, at least one.
-#[must_use]
 pub fn passes(differences: &[Difference]) -> bool {
     !differences.is_empty() && !differences.iter().any(|difference| difference.verdict().fails())
 }
 
 /// Compares two tables, row by row.
-#[must_use]
 pub fn compare(before: &Table, now: &Table) -> Vec<Difference> {
     let gone = before.rows.iter().filter(|(name, _)| now.get(name).is_none());
     let names = now.rows.iter().chain(gone).map(|(name, _)| name);

@@ -4,7 +4,6 @@ use kvdb_core::error::Result;
 
 /// One microbenchmark.
 pub struct Microbenchmark {
-    /// Its name.
     pub name: &'static str,
     /// Its description.
     pub what: &'static str,

@@ -91,7 +91,6 @@ pub const MICROBENCHMARKS: &[Microbenchmark] = &[
 const BATCH: usize = fixture::BATCH;
 
 /// Finds a microbenchmark by its name.
-#[must_use]
 pub fn find_microbenchmark(name: &str) -> Option<&'static Microbenchmark> {
     MICROBENCHMARKS.iter().find(|benchmark| benchmark.name == name)
 }

@@ -72,13 +72,11 @@ const DISTANCE: [(&str, &str, &str); 4] = [
 ];
 
 /// Returns the page of the manual.
-#[must_use]
 pub fn document(results: &Results) -> String {
     fill(TEMPLATE, results, &[])
 }
 
 /// Returns the page with the whole table.
-#[must_use]
 pub fn all_results(results: &Results, plots: &[Plot]) -> String {
     fill(RESULTS_TEMPLATE, results, plots)
 }

@@ -25,7 +25,6 @@ pub struct Results {
     pub built_at: i64,
     /// The settings of the run.
     pub how: RunSettings,
-    /// The machine.
     pub machine: Machine,
     /// Name and version of each program.
     pub versions: Vec<(String, String)>,

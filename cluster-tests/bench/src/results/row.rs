@@ -7,7 +7,6 @@ use crate::stats::{Direction, Round, Summary, format_figure, median_interval};
 /// The result of a row.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RowResult {
-    /// Its name.
     pub name: String,
     /// Description of our side.
     pub what: String,
@@ -17,7 +16,6 @@ pub struct RowResult {
     pub unit: String,
     /// The side of the target that the ratio must be on.
     pub direction: Direction,
-    /// The target.
     pub target: f64,
     /// The rounds; none if the row failed.
     pub rounds: Vec<Round>,
@@ -30,13 +28,11 @@ const SIGNIFICANT_ROUNDS: usize = 6;
 
 impl RowResult {
     /// Returns true if the row has figures, whether or not they meet its target.
-    #[must_use]
     pub fn is_measured(&self) -> bool {
         !self.rounds.is_empty()
     }
 
     /// Returns true if the target is met.
-    #[must_use]
     pub fn met(&self) -> bool {
         matches!(self.verdict(), "ok" | "level")
     }
@@ -49,14 +45,12 @@ impl RowResult {
     }
 
     /// Returns true if the row could not be measured, or is significantly slower than the last release.
-    #[must_use]
     pub fn fails(&self) -> bool {
         matches!(self.verdict(), "failed" | "slower")
     }
 
     /// Returns `ok` or `short` by the median, `-` if there is no target, or `failed`. A median below the last release's is
     /// `level` if the interval reaches it, and otherwise `slower`.
-    #[must_use]
     pub fn verdict(&self) -> &'static str {
         let meets = |ratio| self.direction.met(ratio, self.target);
         match self.best_case_against_release() {
@@ -70,7 +64,6 @@ impl RowResult {
     }
 
     /// Formats the target, such as `≥ 4`; `-` if there is none.
-    #[must_use]
     pub fn target_text(&self) -> String {
         match self.direction {
             Direction::Reported => "-".to_owned(),
@@ -79,19 +72,16 @@ impl RowResult {
     }
 
     /// Returns true if there is a target.
-    #[must_use]
     pub fn has_target(&self) -> bool {
         self.direction != Direction::Reported
     }
 
     /// Counts the rounds in which unrelated processes used much of the machine.
-    #[must_use]
     pub fn noisy_rounds(&self) -> usize {
         self.rounds.iter().filter(|round| round.noise.is_noisy()).count()
     }
 
     /// Returns the line to print when the row is done: `name ours peer ratio target ok|short`.
-    #[must_use]
     pub fn line(&self) -> String {
         let Summary { ours, peer, ratio } = Summary::of(&self.rounds);
         let target = self.target_text().replace(' ', "");

@@ -24,7 +24,6 @@ impl Lines {
     }
 
     /// Returns the lines with one point for each x: the median of the rounds.
-    #[must_use]
     pub fn medians(&self) -> Lines {
         let mut medians = Lines::default();
         for (name, points) in &self.0 {

@@ -9,7 +9,6 @@ use crate::testbed::Testbed;
 /// The result of a row.
 #[derive(Clone, Debug, Default)]
 pub struct Measured {
-    /// The rounds.
     pub rounds: Vec<Round>,
     /// A remark for readers about how it was measured this time.
     pub note: String,
@@ -44,7 +43,6 @@ pub struct Row {
 
 impl Row {
     /// Combines the description of the row with its measurement.
-    #[must_use]
     pub fn result(&self, measured: Result<Measured, String>) -> RowResult {
         let (rounds, note) = match measured {
             Ok(measured) => (measured.rounds, measured.note),

@@ -85,7 +85,6 @@ fn is_log(sort: Sort) -> bool {
 }
 
 /// The outcome in a damage's evidence: `refused`, `repaired` or `harmless`.
-#[must_use]
 pub fn outcome(evidence: &str) -> Option<&str> {
     let rest = evidence.strip_prefix("outcome=")?;
     rest.split(|c: char| !c.is_ascii_lowercase()).next()

@@ -11,7 +11,6 @@ const OPTIONS: [&str; 2] = ["Options:", "Connection:"];
 /// A command.
 #[derive(Debug, Default)]
 pub(crate) struct Help {
-    /// Its subcommands.
     pub(crate) subcommands: BTreeSet<String>,
     /// Its arguments without a name, in order: `true` where one is required.
     pub(crate) arguments: Vec<bool>,
@@ -26,7 +25,6 @@ pub(crate) struct Flag {
     pub(crate) takes_value: bool,
     /// Its environment variable.
     pub(crate) variable: Option<String>,
-    /// Its default.
     pub(crate) default: Option<String>,
     /// The only values that it takes; empty where it takes any.
     pub(crate) values: BTreeSet<String>,
