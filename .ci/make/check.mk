@@ -45,7 +45,7 @@ test-full: build setup-nextest setup-all-released setup-clients ## Run the long 
 # Other targets test a build with assertions. The shipped one has other optimizations and a static RocksDB.
 .PHONY: test-shipped
 test-shipped: release build setup-nextest setup-tests setup-lab ## Run the HTTP contract and a short fault campaign on the binary of `make release`
-	@KVDB_BIN=$(CARGO_TARGET_DIR)/release/kvdb $(NEXTEST) --test cluster -E 'test(/^(edge|commands|scripts|released)::/)'
+	@KVDB_BIN=$(CARGO_TARGET_DIR)/release/kvdb $(NEXTEST) --test cluster -E 'test(/^(http_contract|commands|scripts|released)::/)'
 	@KVDB_BIN=$(CARGO_TARGET_DIR)/release/kvdb $(SHORT) --reports $(REPORTS)-shipped --histories 3
 
 .PHONY: lint

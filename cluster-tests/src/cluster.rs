@@ -8,7 +8,7 @@ use nix::sys::signal::Signal;
 
 use crate::http::{Http, Reply};
 use crate::launch::{ADMIN_KEY, CLUSTER_SECRET, Launch};
-use crate::place::{Place, free_port};
+use crate::location::{Location, free_port};
 use crate::process::{self, Process};
 use crate::relay::Relay;
 use crate::scenario::Scenario;
@@ -74,7 +74,7 @@ impl Cluster {
     /// When the directory cannot be made.
     pub fn launch(launch: &Launch, dir: PathBuf) -> Self {
         let places = (1..=launch.nodes)
-            .map(|id| Place::on_loopback(id, dir.join(format!("node-{id}"))))
+            .map(|id| Location::on_loopback(id, dir.join(format!("node-{id}"))))
             .collect();
         Cluster::launch_at(launch, dir, places)
     }
@@ -83,7 +83,7 @@ impl Cluster {
     ///
     /// # Panics
     /// When the directory cannot be made.
-    pub fn launch_at(launch: &Launch, dir: PathBuf, places: Vec<Place>) -> Self {
+    pub fn launch_at(launch: &Launch, dir: PathBuf, places: Vec<Location>) -> Self {
         std::fs::create_dir_all(&dir).expect("the cluster's directory can be made");
         let mut flags = launch.flags.clone();
         flags.extend(["--admin-key".to_owned(), ADMIN_KEY.to_owned()]);
@@ -118,7 +118,7 @@ impl Cluster {
     }
 
     /// Returns the address at which the other nodes reach a node.
-    fn advertised(&self, place: &Place) -> String {
+    fn advertised(&self, place: &Location) -> String {
         match &self.relay {
             Some(relay) => relay.address(place.id, place.peer_port).to_string(),
             None if self.host_names => format!("{}.test:{}", place.host, place.peer_port),
@@ -126,7 +126,7 @@ impl Cluster {
         }
     }
 
-    fn put_node(&mut self, mut place: Place, join: &[String], secret: &str) {
+    fn put_node(&mut self, mut place: Location, join: &[String], secret: &str) {
         place.env.extend(self.env.clone());
         let (host, port, peer_port) = (&place.host, place.port, place.peer_port);
         let mut args = vec!["start".to_owned()];
@@ -155,26 +155,26 @@ impl Cluster {
 
     /// Starts one more node that asks those there to let it join, with this secret.
     pub fn add_node(&mut self, id: u64, secret: &str) {
-        let place = Place::on_loopback(id, self.dir.join(format!("node-{id}")));
+        let place = Location::on_loopback(id, self.dir.join(format!("node-{id}")));
         self.add_node_at(place, secret);
     }
 
     /// The same, with another binary.
     pub fn add_node_with(&mut self, id: u64, binary: &Path) {
-        let place = Place::on_loopback(id, self.dir.join(format!("node-{id}")));
+        let place = Location::on_loopback(id, self.dir.join(format!("node-{id}")));
         self.place_node(place, CLUSTER_SECRET);
         self.process(id).run_binary(binary);
         self.process(id).start();
     }
 
     /// The same, at a place.
-    pub fn add_node_at(&mut self, place: Place, secret: &str) {
+    pub fn add_node_at(&mut self, place: Location, secret: &str) {
         let id = place.id;
         self.place_node(place, secret);
         self.process(id).start();
     }
 
-    fn place_node(&mut self, place: Place, secret: &str) {
+    fn place_node(&mut self, place: Location, secret: &str) {
         let mut join: Vec<String> = self.nodes.iter().map(|node| node.peer.clone()).collect();
         join.push(self.advertised(&place));
         self.put_node(place, &join, secret);

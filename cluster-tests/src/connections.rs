@@ -85,7 +85,8 @@ impl Connections {
     async fn exchange(&mut self, host: &str, request: &Request) -> Result<Reply, Failure> {
         let message = message(host, request)?;
         let mut connection = self.connection(host).await?;
-        let answer = tokio::time::timeout(self.exchange_timeout, answer(&mut connection, message));
+        let answer =
+            tokio::time::timeout(self.exchange_timeout, response(&mut connection, message));
         let (sent, why) = match answer.await {
             Ok(Ok(reply)) => {
                 self.open.insert(host.to_owned(), connection);
@@ -122,7 +123,7 @@ fn message(host: &str, request: &Request) -> Result<hyper::Request<Full<Bytes>>,
     message.body(body).map_err(|error| unsent(format!("{request:?}: {error}")))
 }
 
-async fn answer(
+async fn response(
     connection: &mut Connection,
     message: hyper::Request<Full<Bytes>>,
 ) -> hyper::Result<Reply> {

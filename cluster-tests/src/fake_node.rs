@@ -86,7 +86,7 @@ async fn read_request(stream: &mut TcpStream) -> Option<String> {
 }
 
 /// An answer's bytes.
-pub(crate) fn answer(status: u16, headers: &[(&str, &str)], body: &str) -> String {
+pub(crate) fn response(status: u16, headers: &[(&str, &str)], body: &str) -> String {
     let mut text = format!("HTTP/1.1 {status} X\r\ncontent-length: {}\r\n", body.len());
     for (name, value) in headers {
         text += &format!("{name}: {value}\r\n");

@@ -47,7 +47,7 @@ pub enum Step {
 
 /// The answer of one step of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum StepAnswer {
+pub enum StepResponse {
     /// The check holds.
     Holds,
     /// A value, and the version it was written at.
@@ -128,7 +128,7 @@ pub enum Action {
 
 /// The answer to a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Answer {
+pub enum Response {
     /// Done; there is nothing to tell.
     Written,
     /// A value, and the version it was written at; `None` where there is none.
@@ -148,7 +148,7 @@ pub enum Answer {
     /// A number, and whether the answer says that it is an earlier one's.
     Again { number: i64, replayed: bool },
     /// The answers of a transaction's steps.
-    Results(Vec<StepAnswer>),
+    Results(Vec<StepResponse>),
     /// Keys with their values.
     Rows(Vec<(String, String)>),
     /// A list for each [`Micro::Read`], in their order.
@@ -168,7 +168,7 @@ pub enum Answer {
 pub enum Outcome {
     /// It was answered. `revision` is `X-Kvdb-Revision`: that of a call that wrote is its own, that of
     /// another is the one it read at.
-    Done { answer: Answer, revision: Option<u64> },
+    Done { answer: Response, revision: Option<u64> },
     /// It had no effect and never will: it did not leave, or was answered `X-Kvdb-Applied: no` for a
     /// reason that is not the state's (no leader, overloaded).
     Refused { reason: String },
@@ -232,11 +232,11 @@ impl Step {
     }
 }
 
-impl Answer {
+impl Response {
     /// The value of a key that it shows, with its version.
     pub fn shown(&self) -> Option<(Option<&str>, Option<u64>)> {
         match self {
-            Answer::Value { value, version } | Answer::Dated { value, version, .. } => {
+            Response::Value { value, version } | Response::Dated { value, version, .. } => {
                 Some((value.as_deref(), *version))
             }
             _ => None,

@@ -17,7 +17,7 @@ pub mod cli;
 pub mod cluster;
 pub mod http;
 pub mod launch;
-pub mod place;
+pub mod location;
 pub mod process;
 pub mod relay;
 pub mod scenario;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::history::{Action, Answer, Ending, Micro, Step, StepAnswer};
+use crate::history::{Action, Ending, Micro, Response, Step, StepResponse};
 
 /// Accounts of the bank, each with [`BALANCE`] at the start.
 pub const ACCOUNTS: u64 = 8;
@@ -37,7 +37,7 @@ impl Bucket {
     }
 
     /// Answers an action, and makes its writes at a revision.
-    pub fn step(&mut self, action: &Action, revision: u64) -> Answer {
+    pub fn step(&mut self, action: &Action, revision: u64) -> Response {
         match action {
             Action::Get { key } | Action::GetAt { key, .. } => self.get(key),
             Action::Set { key, value } | Action::SetFor { key, value, .. } => {
@@ -51,33 +51,33 @@ impl Bucket {
             Action::Add { key, by } => self.add(key, *by, revision),
             // A repeated call answers at its old revision: nothing was added since.
             Action::Repeat { key, .. } => {
-                Answer::Again { number: self.number(key), replayed: true }
+                Response::Again { number: self.number(key), replayed: true }
             }
             Action::Txn { steps } => self.transact(steps, revision),
-            Action::List { prefix } => Answer::Rows(self.rows(prefix)),
+            Action::List { prefix } => Response::Rows(self.rows(prefix)),
             Action::Append { steps } => self.append(steps, revision),
             Action::Transfer { from, to, amount } => self.transfer(*from, *to, *amount, revision),
             Action::Balances => {
-                Answer::Balances((0..ACCOUNTS).map(|n| self.number(&account_key(n))).collect())
+                Response::Balances((0..ACCOUNTS).map(|n| self.number(&account_key(n))).collect())
             }
             Action::Acquire { owner, steal } => self.acquire(owner, *steal, revision),
             Action::Release { owner } if self.text("lock") == Some(owner) => self.delete("lock"),
-            Action::Release { .. } => Answer::Denied,
+            Action::Release { .. } => Response::Denied,
             Action::Use { token, value } => self.use_resource(*token, value, revision),
             Action::Pair { pair, value, ending: Ending::Well } => {
                 self.put(half(*pair, 'a'), value.clone(), revision);
                 self.put(half(*pair, 'b'), value.clone(), revision)
             }
-            Action::Pair { .. } => Answer::Failed,
+            Action::Pair { .. } => Response::Failed,
             Action::ReadPair { pair } => {
                 let read = |name| self.text(&half(*pair, name)).cloned();
-                Answer::Halves(read('a'), read('b'))
+                Response::Halves(read('a'), read('b'))
             }
         }
     }
 
     /// Actions that depend on the current value of a key.
-    fn if_it_is(&mut self, action: &Action, revision: u64) -> Answer {
+    fn if_it_is(&mut self, action: &Action, revision: u64) -> Response {
         match action {
             Action::Cas { key, from, to } if self.text(key) == Some(from) => {
                 self.put(key.clone(), to.clone(), revision)
@@ -86,43 +86,43 @@ impl Bucket {
                 self.put(key.clone(), value.clone(), revision)
             }
             Action::Remove { key, from } if self.text(key) == Some(from) => self.delete(key),
-            Action::Revisit { key, from } if self.text(key) == Some(from) => Answer::Unchanged,
+            Action::Revisit { key, from } if self.text(key) == Some(from) => Response::Unchanged,
             Action::Revisit { key, .. } => self.get(key),
-            _ => Answer::Denied,
+            _ => Response::Denied,
         }
     }
 
     /// Each step sees the steps before it; a check that fails undoes all.
-    fn transact(&mut self, steps: &[Step], revision: u64) -> Answer {
+    fn transact(&mut self, steps: &[Step], revision: u64) -> Response {
         let before = self.rows.clone();
-        let answers: Option<Vec<StepAnswer>> =
+        let answers: Option<Vec<StepResponse>> =
             steps.iter().map(|step| self.step_of_many(step, revision)).collect();
         let Some(answers) = answers else {
             self.rows = before;
-            return Answer::Denied;
+            return Response::Denied;
         };
-        Answer::Results(answers)
+        Response::Results(answers)
     }
 
-    fn step_of_many(&mut self, step: &Step, revision: u64) -> Option<StepAnswer> {
+    fn step_of_many(&mut self, step: &Step, revision: u64) -> Option<StepResponse> {
         let row = self.rows.get(step.key()).cloned();
         Some(match step {
             Step::Check { version, .. } if row.as_ref().map(|row| row.1) == *version => {
-                StepAnswer::Holds
+                StepResponse::Holds
             }
             Step::Check { .. } => return None,
             Step::Get { .. } => {
                 let (value, version) = row.unzip();
-                StepAnswer::Value { value, version }
+                StepResponse::Value { value, version }
             }
             Step::Set { key, value } => {
                 self.put(key.clone(), value.clone(), revision);
-                StepAnswer::Set { version: revision }
+                StepResponse::Set { version: revision }
             }
-            Step::Delete { key } => StepAnswer::Deleted(self.rows.remove(key).is_some()),
+            Step::Delete { key } => StepResponse::Deleted(self.rows.remove(key).is_some()),
             Step::Incr { key, by } => {
                 self.add(key, *by, revision);
-                StepAnswer::Number { value: self.number(key), version: revision }
+                StepResponse::Number { value: self.number(key), version: revision }
             }
         })
     }
@@ -135,31 +135,31 @@ impl Bucket {
         self.text(key).and_then(|value| value.parse().ok()).unwrap_or(0)
     }
 
-    fn put(&mut self, key: String, value: String, revision: u64) -> Answer {
+    fn put(&mut self, key: String, value: String, revision: u64) -> Response {
         self.rows.insert(key, (value, revision));
-        Answer::Written
+        Response::Written
     }
 
-    fn delete(&mut self, key: &str) -> Answer {
+    fn delete(&mut self, key: &str) -> Response {
         self.rows.remove(key);
-        Answer::Written
+        Response::Written
     }
 
-    fn get(&self, key: &str) -> Answer {
+    fn get(&self, key: &str) -> Response {
         let row = self.rows.get(key);
-        Answer::Value {
+        Response::Value {
             value: row.map(|(value, _)| value.clone()),
             version: row.map(|(_, version)| *version),
         }
     }
 
-    fn add(&mut self, key: &str, by: i64, revision: u64) -> Answer {
+    fn add(&mut self, key: &str, by: i64, revision: u64) -> Response {
         let value = self.number(key) + by;
         self.put(key.to_owned(), value.to_string(), revision);
-        Answer::Number(value)
+        Response::Number(value)
     }
 
-    fn append(&mut self, steps: &[Micro], revision: u64) -> Answer {
+    fn append(&mut self, steps: &[Micro], revision: u64) -> Response {
         let mut lists = Vec::new();
         for step in steps {
             match step {
@@ -172,7 +172,7 @@ impl Bucket {
                 Micro::Read(key) => lists.push(self.list(*key)),
             }
         }
-        Answer::Lists(lists)
+        Response::Lists(lists)
     }
 
     fn list(&self, key: u64) -> Vec<u64> {
@@ -180,28 +180,28 @@ impl Bucket {
         text.split(',').filter_map(|element| element.parse().ok()).collect()
     }
 
-    fn transfer(&mut self, from: u64, to: u64, amount: u64, revision: u64) -> Answer {
+    fn transfer(&mut self, from: u64, to: u64, amount: u64, revision: u64) -> Response {
         let amount = i64::try_from(amount).unwrap_or(i64::MAX);
         let left = self.number(&account_key(from)) - amount;
         if left < 0 {
-            return Answer::Denied;
+            return Response::Denied;
         }
         self.put(account_key(from), left.to_string(), revision);
         let more = self.number(&account_key(to)) + amount;
         self.put(account_key(to), more.to_string(), revision)
     }
 
-    fn acquire(&mut self, owner: &str, steal: bool, revision: u64) -> Answer {
+    fn acquire(&mut self, owner: &str, steal: bool, revision: u64) -> Response {
         if self.text("lock").is_some() && !steal {
-            return Answer::Denied;
+            return Response::Denied;
         }
         self.put("lock".to_owned(), owner.to_owned(), revision);
         self.add("fence", 1, revision)
     }
 
-    fn use_resource(&mut self, token: i64, value: &str, revision: u64) -> Answer {
+    fn use_resource(&mut self, token: i64, value: &str, revision: u64) -> Response {
         if token < self.number("seen") {
-            return Answer::Denied;
+            return Response::Denied;
         }
         self.put("seen".to_owned(), token.to_string(), revision);
         self.put("resource".to_owned(), value.to_owned(), revision)
@@ -235,11 +235,11 @@ mod tests {
             from: from.into(),
             to: to.into(),
         };
-        assert_eq!(bucket.step(&cas("a", "b"), 1), Answer::Denied);
+        assert_eq!(bucket.step(&cas("a", "b"), 1), Response::Denied);
         bucket.step(&Action::Set { key: "k".into(), value: "a".into() }, 1);
-        assert_eq!(bucket.step(&cas("a", "b"), 2), Answer::Written);
+        assert_eq!(bucket.step(&cas("a", "b"), 2), Response::Written);
         let read = bucket.step(&Action::Get { key: "k".into() }, 2);
-        assert_eq!(read, Answer::Value { value: Some("b".into()), version: Some(2) });
+        assert_eq!(read, Response::Value { value: Some("b".into()), version: Some(2) });
     }
 
     #[test]
@@ -248,14 +248,14 @@ mod tests {
         let create = |value: &str| Action::Create { key: "k".into(), value: value.into() };
         let remove = |from: &str| Action::Remove { key: "k".into(), from: from.into() };
         let revisit = |from: &str| Action::Revisit { key: "k".into(), from: from.into() };
-        assert_eq!(bucket.step(&create("a"), 1), Answer::Written);
-        assert_eq!(bucket.step(&create("b"), 2), Answer::Denied);
-        assert_eq!(bucket.step(&revisit("a"), 2), Answer::Unchanged);
-        let other = Answer::Value { value: Some("a".into()), version: Some(1) };
+        assert_eq!(bucket.step(&create("a"), 1), Response::Written);
+        assert_eq!(bucket.step(&create("b"), 2), Response::Denied);
+        assert_eq!(bucket.step(&revisit("a"), 2), Response::Unchanged);
+        let other = Response::Value { value: Some("a".into()), version: Some(1) };
         assert_eq!(bucket.step(&revisit("b"), 2), other);
-        assert_eq!(bucket.step(&remove("b"), 2), Answer::Denied);
-        assert_eq!(bucket.step(&remove("a"), 2), Answer::Written);
-        assert_eq!(bucket.step(&create("b"), 3), Answer::Written);
+        assert_eq!(bucket.step(&remove("b"), 2), Response::Denied);
+        assert_eq!(bucket.step(&remove("a"), 2), Response::Written);
+        assert_eq!(bucket.step(&create("b"), 3), Response::Written);
     }
 
     #[test]
@@ -265,24 +265,24 @@ mod tests {
         let check = |version| Step::Check { key: "k".into(), version };
         let get = || Step::Get { key: "k".into() };
         let mut txn = |steps: Vec<Step>, at| bucket.step(&Action::Txn { steps }, at);
-        let first = vec![StepAnswer::Holds, StepAnswer::Set { version: 4 }];
-        assert_eq!(txn(vec![check(None), set("a")], 4), Answer::Results(first));
-        assert_eq!(txn(vec![set("b"), check(Some(9))], 5), Answer::Denied);
-        assert_eq!(txn(vec![set("b"), check(None)], 5), Answer::Denied);
+        let first = vec![StepResponse::Holds, StepResponse::Set { version: 4 }];
+        assert_eq!(txn(vec![check(None), set("a")], 4), Response::Results(first));
+        assert_eq!(txn(vec![set("b"), check(Some(9))], 5), Response::Denied);
+        assert_eq!(txn(vec![set("b"), check(None)], 5), Response::Denied);
         let (value, version) = (Some("a".to_owned()), Some(4));
-        let read = vec![StepAnswer::Value { value, version }];
-        assert_eq!(txn(vec![get()], 4), Answer::Results(read));
+        let read = vec![StepResponse::Value { value, version }];
+        assert_eq!(txn(vec![get()], 4), Response::Results(read));
         let many = vec![
             Step::Delete { key: "k".into() },
             Step::Incr { key: "k".into(), by: 3 },
             Step::Delete { key: "x".into() },
         ];
         let answers = vec![
-            StepAnswer::Deleted(true),
-            StepAnswer::Number { value: 3, version: 5 },
-            StepAnswer::Deleted(false),
+            StepResponse::Deleted(true),
+            StepResponse::Number { value: 3, version: 5 },
+            StepResponse::Deleted(false),
         ];
-        assert_eq!(txn(many, 5), Answer::Results(answers));
+        assert_eq!(txn(many, 5), Response::Results(answers));
     }
 
     #[test]
@@ -290,9 +290,9 @@ mod tests {
         let mut bucket = Bucket::default();
         let steps = vec![Micro::Append(1, 7), Micro::Read(1), Micro::Append(1, 8), Micro::Read(2)];
         let answer = bucket.step(&Action::Append { steps }, 1);
-        assert_eq!(answer, Answer::Lists(vec![vec![7], vec![]]));
+        assert_eq!(answer, Response::Lists(vec![vec![7], vec![]]));
         let answer = bucket.step(&Action::Append { steps: vec![Micro::Read(1)] }, 1);
-        assert_eq!(answer, Answer::Lists(vec![vec![7, 8]]));
+        assert_eq!(answer, Response::Lists(vec![vec![7, 8]]));
     }
 
     #[test]
@@ -300,9 +300,9 @@ mod tests {
         let mut bucket = Bucket::of("bank");
         let all = i64::try_from(ACCOUNTS).unwrap() * BALANCE;
         let move_ = |amount| Action::Transfer { from: 0, to: 1, amount };
-        assert_eq!(bucket.step(&move_(101), 1), Answer::Denied);
-        assert_eq!(bucket.step(&move_(100), 1), Answer::Written);
-        let Answer::Balances(balances) = bucket.step(&Action::Balances, 1) else { panic!() };
+        assert_eq!(bucket.step(&move_(101), 1), Response::Denied);
+        assert_eq!(bucket.step(&move_(100), 1), Response::Written);
+        let Response::Balances(balances) = bucket.step(&Action::Balances, 1) else { panic!() };
         assert_eq!(balances.get(..2).unwrap(), [0, 200]);
         assert_eq!(balances.iter().sum::<i64>(), all);
     }
@@ -312,10 +312,10 @@ mod tests {
         let mut bucket = Bucket::default();
         let take = |steal| Action::Acquire { owner: "a".into(), steal };
         let use_ = |token| Action::Use { token, value: "x".into() };
-        assert_eq!(bucket.step(&take(false), 1), Answer::Number(1));
-        assert_eq!(bucket.step(&take(false), 2), Answer::Denied);
-        assert_eq!(bucket.step(&take(true), 2), Answer::Number(2));
-        assert_eq!(bucket.step(&use_(2), 3), Answer::Written);
-        assert_eq!(bucket.step(&use_(1), 4), Answer::Denied);
+        assert_eq!(bucket.step(&take(false), 1), Response::Number(1));
+        assert_eq!(bucket.step(&take(false), 2), Response::Denied);
+        assert_eq!(bucket.step(&take(true), 2), Response::Number(2));
+        assert_eq!(bucket.step(&use_(2), 3), Response::Written);
+        assert_eq!(bucket.step(&use_(1), 4), Response::Denied);
     }
 }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::lab::{run, shell};
-use crate::place::Place;
+use crate::location::Location;
 use crate::relay::source_address;
 
 const SOURCE: &str = include_str!("../shim/node.c");
@@ -34,14 +34,14 @@ impl NodeShim {
     }
 
     /// Returns a place on loopback whose node loads the library.
-    pub fn place(&self, id: u64, data: PathBuf) -> Place {
+    pub fn place(&self, id: u64, data: PathBuf) -> Location {
         self.restore_syncs(id);
         let env = vec![
             ("LD_PRELOAD".to_owned(), self.dir.join(LIBRARY).display().to_string()),
             ("KVDB_TEST_SYNC_DELAY".to_owned(), self.file(id).display().to_string()),
             ("KVDB_TEST_SOURCE".to_owned(), source_address(id).to_string()),
         ];
-        Place { env, ..Place::on_loopback(id, data) }
+        Location { env, ..Location::on_loopback(id, data) }
     }
 
     /// Delays each `fsync` and `fdatasync` of a node, including those in progress.

@@ -11,7 +11,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
 
-use crate::place::Place;
+use crate::location::Location;
 use crate::{tools, wait};
 
 /// Lines of a log that a failure shows.
@@ -100,8 +100,8 @@ pub struct Process {
 
 impl Process {
     /// A process that has not been started.
-    pub fn new(place: &Place, args: Vec<String>, log: PathBuf) -> Self {
-        let Place { id, prefix, env, .. } = place.clone();
+    pub fn new(place: &Location, args: Vec<String>, log: PathBuf) -> Self {
+        let Location { id, prefix, env, .. } = place.clone();
         let (binaries, wrapper, child) = ([binary()].into(), Vec::new(), None);
         Process { id, binaries, args, prefix, wrapper, env, log, child }
     }

@@ -19,7 +19,7 @@ use tokio::net::{TcpListener, TcpSocket};
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 
-use crate::place::free_port;
+use crate::location::free_port;
 
 /// Fixed, because the kernel would grow the buffer to many seconds of a slow link's traffic.
 const RECEIVE_BUFFER_BYTES: u32 = 64 << 10;

@@ -53,7 +53,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// The node and names that a session runs with.
 #[derive(Clone, Debug)]
-pub struct Place {
+pub struct Target {
     /// The node's URL.
     pub url: String,
     /// The session's bucket.
@@ -101,7 +101,7 @@ impl Session {
     }
 
     /// Runs all steps, also after a failure.
-    pub async fn run(&self, http: &Http, place: &Place) -> Report {
+    pub async fn run(&self, http: &Http, place: &Target) -> Report {
         let mut report = Report::default();
         let mut words = Words { place, kept: Vec::new() };
         for step in &self.steps {
@@ -227,7 +227,7 @@ fn header_fits(want: &str, got: Option<&str>) -> bool {
     }
 }
 
-impl Place {
+impl Target {
     fn expand(&self, text: &str) -> String {
         let text = text.replace("{bucket}", &self.bucket).replace("{today}", &today());
         let text = expand_number(&text, "{+", |n| (self.base_revision + n).to_string());
@@ -237,7 +237,7 @@ impl Place {
 
 /// The values of words in braces: those of the place, and those of earlier answers.
 struct Words<'a> {
-    place: &'a Place,
+    place: &'a Target,
     kept: Vec<(String, String)>,
 }
 
@@ -337,7 +337,7 @@ mod tests {
 
     #[test]
     fn expands() {
-        let place = Place { url: String::new(), bucket: "b".into(), base_revision: 7 };
+        let place = Target { url: String::new(), bucket: "b".into(), base_revision: 7 };
         assert_eq!(place.expand("/{bucket}/k{x*3} \"{+2}\" {\"a\":1}"), "/b/kxxx \"9\" {\"a\":1}");
         assert_eq!(unescape(r"a\nb\\n\q"), "a\nb\\n\\q");
     }
@@ -354,7 +354,7 @@ mod tests {
 
     #[test]
     fn keeps_what_answers_say() {
-        let place = Place { url: String::new(), bucket: "b".into(), base_revision: 7 };
+        let place = Target { url: String::new(), bucket: "b".into(), base_revision: 7 };
         let mut words = Words { place: &place, kept: Vec::new() };
         let reply = |body: &str| {
             let mut headers = reqwest::header::HeaderMap::new();

@@ -20,8 +20,8 @@ use crate::check;
 use crate::cluster::Cluster;
 use crate::history::{Dump, FaultRecord, Finding, Period, Run, Verdict, micros};
 use crate::lab::{Isolation, Lab};
+use crate::location::Location;
 use crate::nemesis::{self, Fault, Kind, Testbed};
-use crate::place::Place;
 use crate::process;
 use crate::wait;
 use crate::workload::{self, Clients};
@@ -199,7 +199,7 @@ pub(super) fn is_clean(run: &Run) -> bool {
     run.troubles.is_empty() && run.verdicts.iter().all(holds) && run.faults.iter().all(is_undone)
 }
 
-fn places(plan: &Plan, lab: &mut Lab) -> Result<Vec<Place>, String> {
+fn places(plan: &Plan, lab: &mut Lab) -> Result<Vec<Location>, String> {
     (1..=plan.nodes)
         .map(|id| {
             let mut place = lab.place(id)?;

@@ -147,12 +147,12 @@ pub async fn campaign(settings: &Settings, isolation: &Isolation) -> std::io::Re
     }
     // It is empty if every history was clean.
     let _ = std::fs::remove_dir(&settings.scratch);
-    print_progress(&damages(&summaries));
+    print_progress(&corruptions(&summaries));
     Ok(Totals::of(&summaries))
 }
 
 /// Counts how nodes reacted to damaged files. Damage that a node took for good data shows as a violation.
-fn damages(summaries: &[Summary]) -> String {
+fn corruptions(summaries: &[Summary]) -> String {
     let count = |outcome: &str| -> u64 {
         summaries.iter().filter_map(|summary| summary.damages.get(outcome)).sum()
     };

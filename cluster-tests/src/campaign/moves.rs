@@ -14,7 +14,7 @@ use crate::cluster::Cluster;
 use crate::history::{Finding, Verdict};
 use crate::lab::{HARNESS, Isolation};
 use crate::launch::{ADMIN_KEY, Launch};
-use crate::place::Place;
+use crate::location::Location;
 use crate::process;
 use crate::wait::{self, holds};
 
@@ -60,7 +60,7 @@ impl Moves {
         dir: &Path,
     ) -> Result<Self, String> {
         let (dir, launch) = (dir.join("other"), Launch { flags, ..Launch::of(1) });
-        let mut place = Place::on_loopback(1, dir.join("data"));
+        let mut place = Location::on_loopback(1, dir.join("data"));
         if matches!(isolation, Isolation::Namespaces) {
             HARNESS.clone_into(&mut place.host);
         }

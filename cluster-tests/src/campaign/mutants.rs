@@ -238,8 +238,8 @@ mod tests {
             std::fs::read_to_string(checkout.join("src/core/kv/moves/tests.rs")).unwrap();
         let unit_tests = [
             "src/engine/eval/tests/golden.rs",
-            "src/engine/eval/tests/setup.rs",
-            "src/core/kv/transaction/derived/leaves.rs",
+            "src/engine/eval/tests/call_cache.rs",
+            "src/core/kv/transaction/derived/rank_cache.rs",
         ]
         .map(|path| std::fs::read_to_string(checkout.join(path)).unwrap())
         .concat();

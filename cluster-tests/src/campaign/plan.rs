@@ -7,8 +7,8 @@ use super::moves;
 use super::progress::{Conditions, Load};
 use super::{Knobs, OWN_RECORD, Settings};
 use crate::launch::Launch;
+use crate::location::Location;
 use crate::nemesis::Kind;
-use crate::place::Place;
 
 /// The mutant that is planted from outside: `libeatmydata` makes fsync do nothing.
 pub(super) const LYING_FSYNC: &str = "lying-fsync";
@@ -74,7 +74,7 @@ impl fmt::Display for Plan {
 }
 
 /// Gives a node the bug.
-pub(super) fn plant_mutant(place: &mut Place, mutant: &str) {
+pub(super) fn plant_mutant(place: &mut Location, mutant: &str) {
     if mutant != LYING_FSYNC {
         place.env.push(("KVDB_MUTANT".to_owned(), mutant.to_owned()));
         return;

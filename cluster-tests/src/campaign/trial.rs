@@ -17,8 +17,8 @@ use crate::cluster::Cluster;
 use crate::lab::{Isolation, Lab};
 use crate::launch::Launch;
 use crate::load::{Load, LoadResult, Request};
+use crate::location::Location;
 use crate::nemesis::{self, Fault, Kind, Testbed};
-use crate::place::Place;
 use crate::wait::{self, holds};
 
 /// The bucket of the load.
@@ -102,7 +102,7 @@ pub async fn try_faults(trial: &Trial, isolation: &Isolation) -> TrialResult {
 
 async fn set_up(trial: &Trial, isolation: &Isolation, dir: &Path) -> Result<Testbed, String> {
     let mut lab = Lab::new(isolation.clone(), dir)?;
-    let places: Result<Vec<Place>, String> = (1..=trial.nodes).map(|id| lab.place(id)).collect();
+    let places: Result<Vec<Location>, String> = (1..=trial.nodes).map(|id| lab.place(id)).collect();
     let launch = Launch::of(trial.nodes).snapshot_entries(2000).keep_entries(500);
     let mut cluster = Cluster::launch_at(&launch, dir.to_owned(), places?);
     cluster.try_ready(HEALS).await?;

@@ -14,8 +14,8 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::graph::Graph;
-use super::{Effect, Judged, Objection, Part, answer, effect, end, violated};
-use crate::history::{Action, Answer, Micro};
+use super::{Effect, Judged, Objection, Part, effect, end, response, violated};
+use crate::history::{Action, Micro, Response};
 
 /// Edges to unread appends that are drawn one by one.
 const TAIL_EDGES_MAX: usize = 50;
@@ -55,9 +55,9 @@ pub(super) fn transactions(part: &Part) -> Result<Vec<Txn>, Objection> {
     let mut all = Vec::new();
     for operation in &part.operations {
         let Action::Append { steps } = &operation.action else { continue };
-        let lists = match answer(operation) {
-            Some(Answer::Lists(lists)) => Some(lists.as_slice()),
-            Some(Answer::Denied | Answer::Failed) | None => None,
+        let lists = match response(operation) {
+            Some(Response::Lists(lists)) => Some(lists.as_slice()),
+            Some(Response::Denied | Response::Failed) | None => None,
             Some(_) => return Err(violated("an append answers with lists", [operation.id])),
         };
         let reads = steps.iter().filter(|step| matches!(step, Micro::Read(_))).count();

@@ -2,8 +2,8 @@
 //! answer that shows all balances, and on every node at the end. In the workload `transactions`, a missing
 //! account has its starting balance.
 
-use super::{Judged, Part, answer, violated};
-use crate::history::{Action, Answer, Operation, Step, StepAnswer};
+use super::{Judged, Part, response, violated};
+use crate::history::{Action, Operation, Response, Step, StepResponse};
 use crate::model::{ACCOUNTS, BALANCE, account_key};
 
 pub(super) fn check(part: &Part) -> Judged {
@@ -33,16 +33,16 @@ pub(super) fn check(part: &Part) -> Judged {
 
 /// All balances, where an answer shows them.
 fn balances(operation: &Operation) -> Option<Vec<i64>> {
-    match (&operation.action, answer(operation)?) {
-        (_, Answer::Balances(balances)) => Some(balances.clone()),
+    match (&operation.action, response(operation)?) {
+        (_, Response::Balances(balances)) => Some(balances.clone()),
         // A transaction that also writes shows some balances from before its writes and some from after.
-        (Action::Txn { steps }, Answer::Results(results)) if !operation.writes() => {
+        (Action::Txn { steps }, Response::Results(results)) if !operation.writes() => {
             let balance = |account| {
                 let key = account_key(account);
                 let asked = |step: &Step| matches!(step, Step::Get { key: asked } if *asked == key);
                 match results.get(steps.iter().position(asked)?)? {
-                    StepAnswer::Value { value: Some(text), .. } => text.parse().ok(),
-                    StepAnswer::Value { value: None, .. } => Some(BALANCE),
+                    StepResponse::Value { value: Some(text), .. } => text.parse().ok(),
+                    StepResponse::Value { value: None, .. } => Some(BALANCE),
                     _ => None,
                 }
             };

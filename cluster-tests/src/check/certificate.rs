@@ -21,8 +21,8 @@ use std::collections::{HashMap, HashSet};
 
 use super::excuse::{Excuses, Loose};
 use super::order::{Span, floors};
-use super::{Effect, Judged, Objection, Part, answer, effect, end, unknown, violated, written};
-use crate::history::{Action, Answer, Operation, Outcome, Resolution};
+use super::{Effect, Judged, Objection, Part, effect, end, response, unknown, violated, written};
+use crate::history::{Action, Operation, Outcome, Resolution, Response};
 
 mod replay;
 use replay::Replay;
@@ -109,7 +109,8 @@ fn place_shown<'a>(
     for operation in &part.operations {
         if let Action::Get { key } | Action::Revisit { key, .. } | Action::GetAt { key, .. } =
             &operation.action
-            && let Some((Some(value), Some(version))) = answer(operation).and_then(Answer::shown)
+            && let Some((Some(value), Some(version))) =
+                response(operation).and_then(Response::shown)
         {
             shown.entry((key, value)).or_insert(version);
         }

@@ -8,8 +8,8 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::order::{Span, floors};
-use super::{Effect, Judged, Objection, Part, answer, effect, end, unknown, violated};
-use crate::history::{Action, Answer, Operation};
+use super::{Effect, Judged, Objection, Part, effect, end, response, unknown, violated};
+use crate::history::{Action, Operation, Response};
 
 pub(super) fn check(part: &Part) -> Judged {
     let mut keys: BTreeMap<&str, Vec<&Operation>> = BTreeMap::new();
@@ -21,7 +21,7 @@ pub(super) fn check(part: &Part) -> Judged {
     for (key, operations) in &keys {
         let amounts = operations.iter().filter_map(|operation| amount(operation));
         if amounts.clone().all(|by| by > 0) {
-            answers_rise(key, operations)?;
+            responses_rise(key, operations)?;
         }
         final_value(part, key, operations)?;
     }
@@ -40,15 +40,15 @@ fn amount(operation: &Operation) -> Option<i64> {
 
 /// The value of the counter that an operation shows.
 fn number(operation: &Operation) -> Option<i64> {
-    match answer(operation)? {
-        Answer::Number(number) => Some(*number),
-        Answer::Value { value: Some(text), .. } => text.parse().ok(),
-        Answer::Value { value: None, .. } => Some(0),
+    match response(operation)? {
+        Response::Number(number) => Some(*number),
+        Response::Value { value: Some(text), .. } => text.parse().ok(),
+        Response::Value { value: None, .. } => Some(0),
         _ => None,
     }
 }
 
-fn answers_rise(key: &str, operations: &[&Operation]) -> Result<(), Objection> {
+fn responses_rise(key: &str, operations: &[&Operation]) -> Result<(), Objection> {
     let mut answered: HashMap<i64, u64> = HashMap::new();
     let mut spans = Vec::new();
     for operation in operations {
@@ -100,13 +100,13 @@ fn final_value(part: &Part, key: &str, operations: &[&Operation]) -> Result<(), 
                  {possible} may have been: {least} to {most}",
                 rows.get(key)
             );
-            return Err(violated(what, last_answers(operations)));
+            return Err(violated(what, highest_response(operations)));
         }
     }
     Ok(())
 }
 
 /// The greatest answer, which the end should not be below.
-fn last_answers(operations: &[&Operation]) -> Option<u64> {
+fn highest_response(operations: &[&Operation]) -> Option<u64> {
     operations.iter().max_by_key(|operation| number(operation)).map(|operation| operation.id)
 }

@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 
 use super::{
-    Effect, Judged, Objection, Part, Rows, answer, effect, end, unknown, violated, written,
+    Effect, Judged, Objection, Part, Rows, effect, end, response, unknown, violated, written,
 };
-use crate::history::{Action, Answer, Micro, Operation};
+use crate::history::{Action, Micro, Operation, Response};
 use crate::model::{half, list_key};
 
 pub(super) fn check(part: &Part) -> Judged {
@@ -109,8 +109,8 @@ fn holds_elements(node: u64, rows: &Rows, part: &Part) -> Judged {
 
 fn holds_token(node: u64, rows: &Rows, part: &Part) -> Judged {
     let tokens = part.operations.iter().filter_map(|operation| {
-        match (&operation.action, answer(operation)) {
-            (Action::Acquire { .. }, Some(Answer::Number(token))) => Some((*token, operation.id)),
+        match (&operation.action, response(operation)) {
+            (Action::Acquire { .. }, Some(Response::Number(token))) => Some((*token, operation.id)),
             _ => None,
         }
     });

@@ -11,8 +11,8 @@
 
 use std::collections::HashMap;
 
-use super::{Effect, Judged, Objection, Part, RESOLUTION_ROWS, answer, effect, end, violated};
-use crate::history::{Action, Answer, Micros, Operation};
+use super::{Effect, Judged, Objection, Part, RESOLUTION_ROWS, effect, end, response, violated};
+use crate::history::{Action, Micros, Operation, Response};
 
 /// Maximum difference between the clocks of one machine, with the rounding to milliseconds.
 const SLACK: Micros = 100_000;
@@ -49,8 +49,8 @@ pub(super) fn check(part: &Part) -> Judged {
             is_in_time(part, write, operation)?;
             judged += 1;
         }
-        if let (Action::Get { key }, Some(Answer::Dated { value, expires_at, .. })) =
-            (&operation.action, answer(operation))
+        if let (Action::Get { key }, Some(Response::Dated { value, expires_at, .. })) =
+            (&operation.action, response(operation))
             && let (Some(value), Some(at)) = (value, expires_at)
         {
             let (before, reader) = *deaths.entry((key, value)).or_insert((*at, operation.id));
@@ -68,8 +68,8 @@ pub(super) fn check(part: &Part) -> Judged {
 
 /// The keys that a read or a list shows, with their values.
 fn shown(operation: &Operation) -> Vec<(&str, &str)> {
-    match (&operation.action, answer(operation)) {
-        (Action::List { .. }, Some(Answer::Rows(rows))) => {
+    match (&operation.action, response(operation)) {
+        (Action::List { .. }, Some(Response::Rows(rows))) => {
             rows.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect()
         }
         (Action::Get { key }, Some(answer)) => {

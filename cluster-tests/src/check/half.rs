@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use super::{Effect, Judged, Objection, Part, answer, effect, violated};
-use crate::history::{Action, Answer};
+use super::{Effect, Judged, Objection, Part, effect, response, violated};
+use crate::history::{Action, Response};
 use crate::model::half;
 
 pub(super) fn check(part: &Part) -> Judged {
@@ -22,8 +22,8 @@ pub(super) fn check(part: &Part) -> Judged {
     };
     let mut judged = 0;
     for operation in &part.operations {
-        if let (Action::ReadPair { pair }, Some(Answer::Halves(a, b))) =
-            (&operation.action, answer(operation))
+        if let (Action::ReadPair { pair }, Some(Response::Halves(a, b))) =
+            (&operation.action, response(operation))
         {
             right(*pair, a.as_deref(), b.as_deref(), Some(operation.id))?;
             judged += 1;

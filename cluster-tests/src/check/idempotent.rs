@@ -3,8 +3,8 @@
 
 use std::collections::HashMap;
 
-use super::{Judged, Part, answer, violated};
-use crate::history::{Action, Answer, Operation, Outcome};
+use super::{Judged, Part, response, violated};
+use crate::history::{Action, Operation, Outcome, Response};
 
 pub(super) fn check(part: &Part) -> Judged {
     let firsts = part.operations.iter().filter(|op| matches!(op.action, Action::Add { .. }));
@@ -12,9 +12,9 @@ pub(super) fn check(part: &Part) -> Judged {
     let mut judged = firsts.len();
     for operation in &part.operations {
         let Action::Repeat { of, .. } = &operation.action else { continue };
-        let Some(Answer::Again { number, replayed }) = answer(operation) else { continue };
+        let Some(Response::Again { number, replayed }) = response(operation) else { continue };
         let Some(first) = firsts.get(of) else { continue };
-        let Some(Answer::Number(told)) = answer(first) else { continue };
+        let Some(Response::Number(told)) = response(first) else { continue };
         if number != told || revision(operation) != revision(first) {
             let what = format!(
                 "{told} at {:?} was answered, and {number} at {:?} when it was asked again",

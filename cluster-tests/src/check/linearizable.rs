@@ -18,8 +18,8 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::expiry::earliest_death;
-use super::{Effect, Judged, Part, answer, effect, end, unknown, violated};
-use crate::history::{Action, Answer, Operation};
+use super::{Effect, Judged, Part, effect, end, response, unknown, violated};
+use crate::history::{Action, Operation, Response};
 
 /// Nodes that are searched for a key.
 const NODES_MAX: usize = 300_000;
@@ -180,19 +180,19 @@ fn step(
     operation: &Operation,
     mut value_of: impl FnMut(&str) -> Option<i64>,
 ) -> Option<Step> {
-    let told = answer(operation);
+    let told = response(operation);
     if told.is_none() && effect(operation) == Effect::Never {
         return None;
     }
     let mut known = |text: &str| value_of(text).map(Some);
-    let done = matches!(told, None | Some(Answer::Written));
+    let done = matches!(told, None | Some(Response::Written));
     let step = match (&operation.action, told) {
         (
             Action::Get { .. } | Action::GetAt { .. } | Action::Revisit { .. },
-            Some(Answer::Value { value, .. } | Answer::Dated { value, .. }),
+            Some(Response::Value { value, .. } | Response::Dated { value, .. }),
         ) => value.as_deref().map_or(Some(None), known).map(Step::Read),
-        (Action::Revisit { from, .. }, Some(Answer::Unchanged)) => known(from).map(Step::Read),
-        (Action::List { .. }, Some(Answer::Rows(rows))) => {
+        (Action::Revisit { from, .. }, Some(Response::Unchanged)) => known(from).map(Step::Read),
+        (Action::List { .. }, Some(Response::Rows(rows))) => {
             let row = rows.iter().find(|(shown, _)| shown == key);
             row.map_or(Some(None), |(_, value)| known(value)).map(Step::Read)
         }
@@ -200,9 +200,9 @@ fn step(
             known(value).map(Step::Write)
         }
         (Action::Delete { .. }, _) if done => Some(Step::Write(None)),
-        (action, Some(Answer::Denied)) => swap(action, known).map(|(from, _)| Step::IsNot(from)),
+        (action, Some(Response::Denied)) => swap(action, known).map(|(from, _)| Step::IsNot(from)),
         (Action::Add { by, .. }, None) => Some(Step::Add { by: *by, sum: None }),
-        (Action::Add { by, .. }, Some(Answer::Number(sum))) => {
+        (Action::Add { by, .. }, Some(Response::Number(sum))) => {
             Some(Step::Add { by: *by, sum: Some(*sum) })
         }
         (action, _) if done => swap(action, known).map(|(from, to)| Step::Swap { from, to }),

@@ -4,23 +4,23 @@
 use std::collections::HashMap;
 
 use super::order::{Span, floors};
-use super::{Judged, Objection, Part, answer, end, violated};
-use crate::history::{Action, Answer, Operation};
+use super::{Judged, Objection, Part, end, response, violated};
+use crate::history::{Action, Operation, Response};
 
 pub(super) fn check(part: &Part) -> Judged {
     let mut taken = Vec::new();
     let mut used = Vec::new();
     let mut tokens: HashMap<i64, u64> = HashMap::new();
     for operation in &part.operations {
-        match (&operation.action, answer(operation)) {
-            (Action::Acquire { .. }, Some(Answer::Number(token))) => {
+        match (&operation.action, response(operation)) {
+            (Action::Acquire { .. }, Some(Response::Number(token))) => {
                 if let Some(other) = tokens.insert(*token, operation.id) {
                     let what = format!("the token {token} was given twice");
                     return Err(violated(what, [other, operation.id]));
                 }
                 taken.push(span(operation, *token));
             }
-            (Action::Use { token, .. }, Some(Answer::Written)) => {
+            (Action::Use { token, .. }, Some(Response::Written)) => {
                 used.push(span(operation, *token));
             }
             _ => {}

@@ -39,7 +39,7 @@ mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::history::{Action, Answer, Dump, Ending, FaultRecord, Finding, Operation, Outcome};
+use crate::history::{Action, Dump, Ending, FaultRecord, Finding, Operation, Outcome, Response};
 use crate::history::{Resolution, Verdict};
 
 /// The prefix of the rows by which workload scripts show that they were applied. No model has these rows.
@@ -202,7 +202,7 @@ fn effect(operation: &Operation) -> Effect {
         return Effect::Never;
     }
     match &operation.outcome {
-        Outcome::Done { answer: Answer::Denied | Answer::Failed, .. } => Effect::Never,
+        Outcome::Done { answer: Response::Denied | Response::Failed, .. } => Effect::Never,
         Outcome::Done { .. } => Effect::Certain,
         Outcome::Refused { .. } => Effect::Never,
         Outcome::Unknown { resolution: Resolution::Applied(_), .. } => Effect::Certain,
@@ -212,7 +212,7 @@ fn effect(operation: &Operation) -> Effect {
 }
 
 /// The answer of an operation that has one.
-fn answer(operation: &Operation) -> Option<&Answer> {
+fn response(operation: &Operation) -> Option<&Response> {
     match &operation.outcome {
         Outcome::Done { answer, .. } => Some(answer),
         _ => None,

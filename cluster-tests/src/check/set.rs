@@ -5,8 +5,8 @@
 use std::collections::HashMap;
 
 use super::RESOLUTION_ROWS;
-use super::{Effect, Judged, Objection, Part, Rows, answer, effect, end, unknown, violated};
-use crate::history::{Action, Answer, Operation};
+use super::{Effect, Judged, Objection, Part, Rows, effect, end, response, unknown, violated};
+use crate::history::{Action, Operation, Response};
 
 pub(super) fn check(part: &Part) -> Judged {
     let mut inserts: HashMap<&str, &Operation> = HashMap::new();
@@ -18,8 +18,8 @@ pub(super) fn check(part: &Part) -> Judged {
         }
     }
     for operation in &part.operations {
-        if let (Action::Get { key }, Some(Answer::Value { value, .. })) =
-            (&operation.action, answer(operation))
+        if let (Action::Get { key }, Some(Response::Value { value, .. })) =
+            (&operation.action, response(operation))
         {
             read_is_right(operation, value.as_deref(), inserts.get(key.as_str()).copied())?;
         }

@@ -9,8 +9,8 @@
 //! arrival. So an age is checked only while no fault may delay messages, nor shortly after. Faults that drop
 //! messages, such as a cut or a death, do not matter.
 
-use super::{Effect, Judged, Objection, Part, answer, effect, end, violated};
-use crate::history::{Action, Answer, FaultRecord, Micros, Operation, Outcome};
+use super::{Effect, Judged, Objection, Part, effect, end, response, violated};
+use crate::history::{Action, FaultRecord, Micros, Operation, Outcome, Response};
 
 /// Maximum time of a message from the leader on a busy machine.
 const LATENCY: Micros = 2_000_000;
@@ -34,7 +34,7 @@ pub(super) fn check(part: &Part) -> Judged {
         }
         judged += 1;
         if *stale {
-            let Answer::Dated { age_ms: Some(age), .. } = told else {
+            let Response::Dated { age_ms: Some(age), .. } = told else {
                 return Err(violated("a stale read says no age", [operation.id]));
             };
             is_of_its_age(part, &written, operation, revision, *age)?;
@@ -81,7 +81,7 @@ impl Written {
     fn of(part: &Part) -> Self {
         let certain = part.operations.iter().filter(|op| effect(op) == Effect::Certain);
         let mut all: Vec<(Micros, u64, u64)> = certain
-            .filter(|operation| answer(operation).is_some())
+            .filter(|operation| response(operation).is_some())
             .filter_map(|operation| match &operation.outcome {
                 Outcome::Done { revision, .. } => {
                     Some((end(operation)?, (*revision)?, operation.id))

@@ -6,7 +6,7 @@ use std::path::Path;
 use super::read_texts;
 use crate::cluster::Cluster;
 use crate::scenario::Scenario;
-use crate::session::{Place, Session};
+use crate::session::{Session, Target};
 
 /// Runs the session of every example on every node, and returns what differs from the sessions.
 ///
@@ -36,7 +36,7 @@ pub async fn run_folders(
                 bucket = format!("examples-{id}-{name}");
                 prepare(cluster, id, &bucket, &session.policy, session.secret(), &examples).await;
             }
-            let place = Place { url: cluster.url(id).to_owned(), bucket, base_revision: 0 };
+            let place = Target { url: cluster.url(id).to_owned(), bucket, base_revision: 0 };
             let report = session.run(&cluster.http, &place).await;
             let found = report.failures.into_iter();
             failures.extend(found.map(|failure| format!("node {id}, {name}.session {failure}")));

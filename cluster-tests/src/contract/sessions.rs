@@ -9,7 +9,7 @@ use super::read_texts;
 use crate::cluster::Cluster;
 use crate::http::Reply;
 use crate::scenario::Scenario;
-use crate::session::{Place, Report, Session};
+use crate::session::{Report, Session, Target};
 
 /// Random values in answers are at least as long as an id; shorter words and numbers are compared.
 const DRAWN_LENGTH: usize = 22;
@@ -70,7 +70,8 @@ async fn run(cluster: &Cluster, leader: u64, bucket: &str, on: u64, session: &Se
     cluster.create_bucket(leader, bucket, &session.policy).await;
     let digest = cluster.try_digest(leader).await.expect("the leader tells its digest");
     let base_revision = digest.bucket(bucket).revision;
-    let place = Place { url: cluster.url(on).to_owned(), bucket: bucket.to_owned(), base_revision };
+    let place =
+        Target { url: cluster.url(on).to_owned(), bucket: bucket.to_owned(), base_revision };
     session.run(&cluster.http, &place).await
 }
 

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::place::Place;
+use crate::location::Location;
 
 pub use clock::{Clock, Offset};
 pub use delays::{Delayed, Delays};
@@ -80,10 +80,10 @@ impl Lab {
     }
 
     /// Makes the environment of a node: its namespace, its disk, its clock.
-    pub fn place(&mut self, id: u64) -> Result<Place, String> {
+    pub fn place(&mut self, id: u64) -> Result<Location, String> {
         let site = self.dir.join(format!("node-{id}"));
         std::fs::create_dir_all(&site).map_err(|e| format!("{}: {e}", site.display()))?;
-        let mut place = Place::on_loopback(id, site.join("data"));
+        let mut place = Location::on_loopback(id, site.join("data"));
         if let Some(network) = &mut self.network {
             network.join(id)?;
             self.disks.insert(id, Disk::make(&site)?);

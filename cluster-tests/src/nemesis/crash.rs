@@ -98,7 +98,7 @@ impl Crash {
             .chain(["-e".to_owned(), format!("inject={calls}:signal=KILL:when={nth}")])
             .collect();
         if self.to_log {
-            for file in super::damage::files::log_files(data) {
+            for file in super::corruption::files::log_files(data) {
                 words.extend(["-P".to_owned(), file.display().to_string()]);
             }
         }
@@ -189,7 +189,7 @@ struct Loop {
 impl Loop {
     async fn run(&self, testbed: &mut Testbed) -> Result<Evidence, String> {
         let id = self.node;
-        let before = super::damage::files::bytes(testbed.cluster.data(id));
+        let before = super::corruption::files::bytes(testbed.cluster.data(id));
         for _ in 0..KILLS {
             node::kill(testbed, &[id]).await?;
             node::launch(testbed, id);
@@ -204,7 +204,7 @@ impl Loop {
         let began = Instant::now();
         node::start(testbed, &[id]).await?;
         let (took, after) =
-            (began.elapsed(), super::damage::files::bytes(testbed.cluster.data(id)));
+            (began.elapsed(), super::corruption::files::bytes(testbed.cluster.data(id)));
         Ok(format!(
             "{KILLS} kills; listens {took:.1?} after the last start; {before} bytes, now {after}"
         ))

@@ -9,7 +9,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::{Evidence, Fault, Kind, Task, Testbed, ask, pick};
+use super::{Evidence, Fault, Kind, Task, Testbed, pick, requests};
 use crate::lab::Needs;
 use crate::launch::CLUSTER_SECRET;
 use crate::wait::{holds, poll};
@@ -94,7 +94,7 @@ impl Change {
     }
 
     async fn shrink(&mut self, testbed: &mut Testbed) -> Result<Evidence, String> {
-        let before = ask::await_leader(testbed, LEADER).await?.ids("voter");
+        let before = requests::await_leader(testbed, LEADER).await?.ids("voter");
         self.size = Some(before.len());
         if before.len() <= VOTERS_MIN {
             add(testbed).await?;
@@ -105,7 +105,7 @@ impl Change {
     }
 
     async fn replace(&mut self, testbed: &mut Testbed) -> Result<Evidence, String> {
-        let led = ask::await_leader(testbed, LEADER).await?.node_id == self.target;
+        let led = requests::await_leader(testbed, LEADER).await?.node_id == self.target;
         let id = add(testbed).await?;
         self.leaving.push(self.target);
         remove(testbed, self.target, CHANGE).await?;
@@ -115,14 +115,14 @@ impl Change {
     }
 
     async fn transfer(&mut self, testbed: &mut Testbed) -> Result<Evidence, String> {
-        let before = ask::await_leader(testbed, LEADER).await?;
+        let before = requests::await_leader(testbed, LEADER).await?;
         let others: Vec<u64> =
             before.ids("voter").into_iter().filter(|id| *id != before.node_id).collect();
         let Some(to) = testbed.rng.choice(others) else { return Err("there is one voter".into()) };
         let body = format!(r#"{{"to":{to}}}"#);
-        ask::change(testbed, "POST", "/-/cluster/leader", &body).await?;
+        requests::change(testbed, "POST", "/-/cluster/leader", &body).await?;
         poll!(CHANGE, {
-            let now = ask::leader(testbed).await?;
+            let now = requests::leader(testbed).await?;
             let moved = now.node_id == to && now.term > before.term;
             holds(moved, || format!("node {} leads in term {}", now.node_id, now.term))?;
             Ok(format!(
@@ -195,7 +195,7 @@ async fn join(testbed: &mut Testbed) -> Result<u64, String> {
     let place = testbed.lab.place(id)?;
     testbed.cluster.add_node_at(place, CLUSTER_SECRET);
     let joined = poll!(CHANGE, {
-        let status = ask::leader(testbed).await?;
+        let status = requests::leader(testbed).await?;
         let member = status.members.iter().any(|member| member.id == id);
         holds(member, || format!("node {id} has not joined"))
     });
@@ -215,7 +215,7 @@ async fn promote(testbed: &mut Testbed, id: u64) -> Result<(), String> {
 
 /// Asks the leader for a change, and pauses if it refuses.
 async fn attempt(testbed: &mut Testbed, method: &str, path: &str) -> Result<(), String> {
-    let answer = ask::change(testbed, method, path, "").await;
+    let answer = requests::change(testbed, method, path, "").await;
     if answer.is_err() {
         tokio::time::sleep(PAUSE).await;
     }
@@ -226,7 +226,7 @@ async fn attempt(testbed: &mut Testbed, method: &str, path: &str) -> Result<(), 
 pub(super) async fn remove(testbed: &mut Testbed, id: u64, limit: Duration) -> Result<(), String> {
     let path = format!("/-/cluster/members/{id}");
     poll!(limit, {
-        let status = ask::leader(testbed).await?;
+        let status = requests::leader(testbed).await?;
         if status.members.iter().any(|member| member.id == id) {
             attempt(testbed, "DELETE", &path).await?;
             return Err(format!("node {id} is still a member"));
@@ -250,5 +250,5 @@ pub(super) async fn take_away(testbed: &mut Testbed, id: u64) -> Result<(), Stri
 }
 
 async fn voters(testbed: &mut Testbed) -> Result<String, String> {
-    Ok(format!("voters {:?}", ask::await_leader(testbed, LEADER).await?.ids("voter")))
+    Ok(format!("voters {:?}", requests::await_leader(testbed, LEADER).await?.ids("voter")))
 }

@@ -13,11 +13,10 @@
 //! - Undoing always works, and can be done twice.
 //! - At most a minority loses synced data (damaged files, a lost disk) at a time.
 
-mod ask;
 mod background;
 mod clock;
+mod corruption;
 mod crash;
-mod damage;
 mod delay;
 mod disk;
 mod failpoints;
@@ -28,6 +27,7 @@ mod pick;
 mod power;
 mod pressure;
 mod process;
+mod requests;
 mod restart;
 
 use std::fmt;
@@ -38,11 +38,11 @@ use crate::cluster::Cluster;
 use crate::history::Goodput;
 use crate::lab::{Lab, Needs};
 
-pub(crate) use ask::leader as leader_status;
-pub use damage::outcome as damage_outcome;
+pub use corruption::outcome as corruption_outcome;
 pub(crate) use delay::distance;
 pub(crate) use failpoints::{LEFT_JOINT, STALE_CONFIRMATION, UNSYNCED_ACK};
 pub(crate) use pressure::{LASTING, PRESSURES, SLOW_RESOLVER};
+pub(crate) use requests::leader as leader_status;
 
 /// The future of an async trait method.
 pub type Task<'a, T> = Pin<Box<dyn Future<Output = Result<T, String>> + Send + 'a>>;
@@ -108,7 +108,7 @@ pub fn kinds() -> Vec<&'static Kind> {
         power::KINDS,
         disk::KINDS,
         clock::KINDS,
-        damage::KINDS,
+        corruption::KINDS,
         membership::KINDS,
         crash::KINDS,
         restart::KINDS,

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use super::{Testbed, ask};
+use super::{Testbed, requests};
 
 /// Maximum time to look for a leader: if another fault has taken the quorum away, there is none.
 const LEADER: Duration = Duration::from_secs(8);
@@ -62,7 +62,7 @@ pub(super) fn free(testbed: &mut Testbed) -> Vec<u64> {
 
 /// The leader.
 pub(super) async fn leader(testbed: &mut Testbed) -> Result<u64, String> {
-    Ok(ask::await_leader(testbed, LEADER).await?.node_id)
+    Ok(requests::await_leader(testbed, LEADER).await?.node_id)
 }
 
 /// The nodes that a fault strikes: drawn before, or the leader at the time of its installation.

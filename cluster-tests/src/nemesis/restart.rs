@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 
-use super::{Evidence, Fault, Kind, Task, Testbed, ask, node};
+use super::{Evidence, Fault, Kind, Task, Testbed, node, requests};
 use crate::lab::Needs;
 use crate::wait;
 
@@ -64,7 +64,7 @@ async fn restart(testbed: &mut Testbed, id: u64) -> Result<String, String> {
     node::start(testbed, &[id]).await?;
     let exit = exit?;
     wait::holds(exit == "exit status: 0", || format!("node {id} stopped with {exit}"))?;
-    ask::await_ready(testbed, id, READY)
+    requests::await_ready(testbed, id, READY)
         .await
         .map_err(|why| format!("after its restart: {why}"))?;
     Ok(exit)

@@ -8,7 +8,7 @@ use super::record::{Checked, Invariant};
 use super::world::{BUCKET, SECRET_KEY, TIMEOUT, World, read_state};
 use crate::cluster::Cluster;
 use crate::launch::{CLUSTER_SECRET, Launch};
-use crate::place::Place;
+use crate::location::Location;
 use crate::wait::{self, holds};
 
 /// Time within which the readiness probe must notice that nothing commits.
@@ -302,7 +302,7 @@ impl World {
             self.cluster = Cluster::launch_at(
                 &launch,
                 self.new_path().into(),
-                vec![Place::on_loopback(1, data.into())],
+                vec![Location::on_loopback(1, data.into())],
             );
             self.continue_from(backed_up).await?;
         }

@@ -99,7 +99,7 @@ impl World {
 
     /// Deletes or corrupts the newest object of a kind, or any object. A verification that passes then claims that
     /// nothing is lost.
-    pub(super) async fn damage(&mut self, kind: &str, corrupt: bool) -> Checked {
+    pub(super) async fn corrupt(&mut self, kind: &str, corrupt: bool) -> Checked {
         self.back_up(&[]).await?;
         let mut objects = self.objects(kind);
         let chosen = if kind.is_empty() { self.random.choice(objects) } else { objects.pop() };

@@ -267,11 +267,11 @@ fn missing(operations: &[&Operation], mut named: BTreeSet<u64>) -> Markup {
 mod tests {
     use super::super::tests::example;
     use super::*;
-    use crate::history::{Action, Answer, Outcome, Resolution};
+    use crate::history::{Action, Outcome, Resolution, Response};
 
     fn operation(id: u64, client: u64, began: Micros, ended: Micros) -> Operation {
         let action = Action::Set { key: "k".into(), value: id.to_string() };
-        let outcome = Outcome::Done { answer: Answer::Written, revision: Some(id) };
+        let outcome = Outcome::Done { answer: Response::Written, revision: Some(id) };
         let workload = "register".into();
         Operation { id, workload, client, node: 1, action, began, ended, outcome }
     }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::history::{Answer, Micros, Operation, Outcome, Resolution, Run};
+use crate::history::{Micros, Operation, Outcome, Resolution, Response, Run};
 
 /// Maximum number of bins of a plot: fewer than its pixels.
 const BINS_MAX: u64 = 360;
@@ -29,7 +29,7 @@ pub(super) enum Class {
 impl Class {
     pub(super) fn of(operation: &Operation) -> Self {
         match &operation.outcome {
-            Outcome::Done { answer: Answer::Denied | Answer::Failed, .. } => Class::Denied,
+            Outcome::Done { answer: Response::Denied | Response::Failed, .. } => Class::Denied,
             Outcome::Done { .. } => Class::Done,
             Outcome::Refused { .. } => Class::Refused,
             Outcome::Unknown { .. } => Class::Unknown,

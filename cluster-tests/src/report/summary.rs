@@ -78,7 +78,7 @@ impl Summary {
             operations: run.operations.len() as u64,
             lost: Tally::of(&run.operations).unknown(),
             faults: faults(run),
-            damages: damages(run),
+            damages: corruptions(run),
             verdicts: run.verdicts.len() as u64,
             violations: violations(run),
             unknown: unknown(run),
@@ -116,10 +116,10 @@ pub(super) fn headline(violations: u64, unknown: u64) -> String {
 }
 
 /// The reactions to damaged files: how often a node refused, repaired, or did not need them.
-fn damages(run: &Run) -> BTreeMap<String, u64> {
+fn corruptions(run: &Run) -> BTreeMap<String, u64> {
     let mut damages = BTreeMap::new();
     let outcomes = run.faults.iter().filter_map(|fault| {
-        crate::nemesis::damage_outcome(fault.confirmed.as_deref().unwrap_or_default())
+        crate::nemesis::corruption_outcome(fault.confirmed.as_deref().unwrap_or_default())
     });
     outcomes.for_each(|outcome| *damages.entry(outcome.to_owned()).or_default() += 1);
     damages

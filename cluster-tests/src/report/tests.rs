@@ -4,7 +4,7 @@ pub(super) mod example;
 
 use std::fs;
 
-use crate::history::{Answer, Finding, Micros, Operation, Outcome, Run};
+use crate::history::{Finding, Micros, Operation, Outcome, Response, Run};
 
 use super::layout::text;
 use super::stats::{Bins, Tally, percentile};
@@ -225,7 +225,7 @@ fn calls_are_counted_by_what_came_of_them() {
     assert_eq!(tally.refused, is(|outcome| matches!(outcome, Outcome::Refused { .. })));
     assert_eq!(tally.unknown(), is(|outcome| matches!(outcome, Outcome::Unknown { .. })));
     let denied = |outcome: &Outcome| {
-        matches!(outcome, Outcome::Done { answer: Answer::Denied | Answer::Failed, .. })
+        matches!(outcome, Outcome::Done { answer: Response::Denied | Response::Failed, .. })
     };
     assert_eq!(tally.denied, is(denied));
     assert!(tally.applied > 0 && tally.not_applied > 0 && tally.untold > 0);
@@ -247,7 +247,7 @@ fn ended(times: &[(Micros, Micros)], took: Micros) -> Run {
     let call = |(began, ended): &(Micros, Micros)| Operation {
         began: *began,
         ended: *ended,
-        outcome: Outcome::Done { answer: Answer::Written, revision: None },
+        outcome: Outcome::Done { answer: Response::Written, revision: None },
         ..example::quiet(1).operations.remove(0)
     };
     run.operations = times.iter().map(call).collect();

@@ -1,6 +1,6 @@
 //! Calls and their outcomes in a few words.
 
-use crate::history::{Action, Answer, Ending, Micro, Outcome, Resolution, Step, StepAnswer};
+use crate::history::{Action, Ending, Micro, Outcome, Resolution, Response, Step, StepResponse};
 
 use super::figures::clip;
 
@@ -52,17 +52,17 @@ fn txn_step(step: &Step) -> String {
     }
 }
 
-fn step_answer(answer: &StepAnswer) -> String {
+fn step_response(answer: &StepResponse) -> String {
     match answer {
-        StepAnswer::Holds => "holds".to_owned(),
-        StepAnswer::Value { value: Some(value), version: Some(version) } => {
+        StepResponse::Holds => "holds".to_owned(),
+        StepResponse::Value { value: Some(value), version: Some(version) } => {
             format!("{value} of version {version}")
         }
-        StepAnswer::Value { value, .. } => value.clone().unwrap_or_else(|| "none".to_owned()),
-        StepAnswer::Set { version } => format!("set @{version}"),
-        StepAnswer::Deleted(true) => "deleted".to_owned(),
-        StepAnswer::Deleted(false) => "nothing deleted".to_owned(),
-        StepAnswer::Number { value, version } => format!("{value} @{version}"),
+        StepResponse::Value { value, .. } => value.clone().unwrap_or_else(|| "none".to_owned()),
+        StepResponse::Set { version } => format!("set @{version}"),
+        StepResponse::Deleted(true) => "deleted".to_owned(),
+        StepResponse::Deleted(false) => "nothing deleted".to_owned(),
+        StepResponse::Number { value, version } => format!("{value} @{version}"),
     }
 }
 
@@ -86,39 +86,39 @@ fn ending(ending: Ending) -> &'static str {
 }
 
 /// The answer in words.
-pub(super) fn answer(answer: &Answer) -> String {
+pub(super) fn response(answer: &Response) -> String {
     let or_none = |value: &Option<String>| value.clone().unwrap_or_else(|| "none".to_owned());
     let text = match answer {
-        Answer::Written => "written".to_owned(),
-        Answer::Value { value, version: Some(version) } => {
+        Response::Written => "written".to_owned(),
+        Response::Value { value, version: Some(version) } => {
             format!("{} of version {version}", or_none(value))
         }
-        Answer::Value { value, version: None } => or_none(value),
-        Answer::Dated { age_ms, expires_at, .. } => {
+        Response::Value { value, version: None } => or_none(value),
+        Response::Dated { age_ms, expires_at, .. } => {
             let (value, version) = answer.shown().unwrap_or_default();
             let of = version.map_or(String::new(), |version| format!(" of version {version}"));
             let age = age_ms.map_or(String::new(), |age| format!(", {age} ms old"));
             let dies = expires_at.map_or(String::new(), |at| format!(", until {at}"));
             format!("{}{of}{age}{dies}", value.unwrap_or("none"))
         }
-        Answer::Unchanged => "unchanged".to_owned(),
-        Answer::Number(number) => number.to_string(),
-        Answer::Again { number, replayed: true } => format!("{number}, replayed"),
-        Answer::Again { number, replayed: false } => format!("{number}, not replayed"),
-        Answer::Results(answers) => joined(answers, step_answer),
-        Answer::Rows(rows) if rows.is_empty() => "no rows".to_owned(),
-        Answer::Rows(rows) => joined(rows, |(key, value)| format!("{key} = {value}")),
-        Answer::Lists(lists) if lists.is_empty() => "written".to_owned(),
-        Answer::Lists(lists) => {
+        Response::Unchanged => "unchanged".to_owned(),
+        Response::Number(number) => number.to_string(),
+        Response::Again { number, replayed: true } => format!("{number}, replayed"),
+        Response::Again { number, replayed: false } => format!("{number}, not replayed"),
+        Response::Results(answers) => joined(answers, step_response),
+        Response::Rows(rows) if rows.is_empty() => "no rows".to_owned(),
+        Response::Rows(rows) => joined(rows, |(key, value)| format!("{key} = {value}")),
+        Response::Lists(lists) if lists.is_empty() => "written".to_owned(),
+        Response::Lists(lists) => {
             joined(lists, |list| format!("[{}]", joined_by(list, " ", u64::to_string)))
         }
-        Answer::Balances(balances) => {
+        Response::Balances(balances) => {
             let sum: i64 = balances.iter().fold(0, |sum, balance| sum.saturating_add(*balance));
             format!("{}; sum {sum}", joined_by(balances, " ", i64::to_string))
         }
-        Answer::Halves(a, b) => format!("a {}, b {}", or_none(a), or_none(b)),
-        Answer::Denied => "denied".to_owned(),
-        Answer::Failed => "failed as meant".to_owned(),
+        Response::Halves(a, b) => format!("a {}, b {}", or_none(a), or_none(b)),
+        Response::Denied => "denied".to_owned(),
+        Response::Failed => "failed as meant".to_owned(),
     };
     clip(&text, LONG)
 }
@@ -127,9 +127,9 @@ pub(super) fn answer(answer: &Answer) -> String {
 pub(super) fn outcome(outcome: &Outcome) -> String {
     match outcome {
         Outcome::Done { answer, revision: Some(revision) } => {
-            format!("{} @{revision}", self::answer(answer))
+            format!("{} @{revision}", self::response(answer))
         }
-        Outcome::Done { answer, revision: None } => self::answer(answer),
+        Outcome::Done { answer, revision: None } => self::response(answer),
         Outcome::Refused { reason } => format!("refused: {reason}"),
         Outcome::Unknown { reason, resolution } => {
             format!("{}: {reason}", self::resolution(*resolution))
@@ -171,36 +171,36 @@ mod tests {
     fn what_is_asked_of_another_time_says_so() {
         let at = Action::GetAt { key: "k".into(), stale: true, min_revision: Some(4) };
         assert_eq!(action(&at), "get k, stale, at least @4");
-        let dated = Answer::Dated {
+        let dated = Response::Dated {
             value: Some("a".into()),
             version: Some(3),
             age_ms: Some(20),
             expires_at: None,
         };
-        assert_eq!(answer(&dated), "a of version 3, 20 ms old");
+        assert_eq!(response(&dated), "a of version 3, 20 ms old");
         let check = Step::Check { key: "k".into(), version: None };
         let steps = vec![check, Step::Incr { key: "n".into(), by: -2 }];
         assert_eq!(action(&Action::Txn { steps }), "check k is none, add -2 to n");
-        let results = vec![StepAnswer::Holds, StepAnswer::Number { value: 5, version: 9 }];
-        assert_eq!(answer(&Answer::Results(results)), "holds, 5 @9");
+        let results = vec![StepResponse::Holds, StepResponse::Number { value: 5, version: 9 }];
+        assert_eq!(response(&Response::Results(results)), "holds, 5 @9");
     }
 
     #[test]
     fn outcomes_tell_the_revision_and_what_is_not_known() {
-        let read = Answer::Value { value: Some("b".into()), version: Some(4) };
+        let read = Response::Value { value: Some("b".into()), version: Some(4) };
         let done = Outcome::Done { answer: read, revision: Some(9) };
         assert_eq!(outcome(&done), "b of version 4 @9");
         let lost = |resolution| Outcome::Unknown { reason: "reset".into(), resolution };
         assert_eq!(outcome(&lost(Resolution::None)), "unknown: reset");
         assert_eq!(outcome(&lost(Resolution::Applied(8))), "unknown, found applied @8: reset");
-        let lists = Answer::Lists(vec![vec![1, 2], vec![]]);
-        assert_eq!(answer(&lists), "[1 2], []");
-        assert_eq!(answer(&Answer::Balances(vec![60, 140])), "60 140; sum 200");
+        let lists = Response::Lists(vec![vec![1, 2], vec![]]);
+        assert_eq!(response(&lists), "[1 2], []");
+        assert_eq!(response(&Response::Balances(vec![60, 140])), "60 140; sum 200");
     }
 
     #[test]
     fn a_long_answer_is_cut() {
         let rows = (0..1000).map(|n| (format!("k{n}"), "v".to_owned())).collect();
-        assert_eq!(answer(&Answer::Rows(rows)).chars().count(), LONG + 1);
+        assert_eq!(response(&Response::Rows(rows)).chars().count(), LONG + 1);
     }
 }

@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use crate::cluster::Cluster;
 use crate::launch::Launch;
-use crate::place::Place;
+use crate::location::Location;
 use crate::scenario::Scenario;
 use crate::wait::holds;
 use memory::Cgroups;
@@ -210,9 +210,9 @@ impl<'s> Site<'s> {
     }
 }
 
-fn place(scenario: &Scenario, cgroups: &mut Cgroups, id: u64) -> Place {
-    Place {
+fn place(scenario: &Scenario, cgroups: &mut Cgroups, id: u64) -> Location {
+    Location {
         prefix: cgroups.prefix(),
-        ..Place::on_loopback(id, scenario.dir().join(format!("node-{id}")))
+        ..Location::on_loopback(id, scenario.dir().join(format!("node-{id}")))
     }
 }

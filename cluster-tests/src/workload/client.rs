@@ -8,7 +8,7 @@ use fastrand::Rng;
 use tokio::sync::watch;
 
 use super::request::request;
-use super::{Generator, PlannedCall, UNEXPECTED, answer, app, lines};
+use super::{Generator, PlannedCall, UNEXPECTED, app, lines, response};
 use crate::connections::{Connections, Request};
 use crate::history::{Micros, Operation, Outcome};
 use crate::http::{Failure, Reply};
@@ -187,7 +187,7 @@ impl Client {
         let began = self.shared.now();
         let outcome = match planned.idempotent {
             true => self.until_definite(&planned, url, &request).await,
-            false => answer::outcome(&planned.action, self.send(&url, request).await),
+            false => response::outcome(&planned.action, self.send(&url, request).await),
         };
         let ended = self.shared.now();
         self.generator.observe(&planned.action, &outcome);
@@ -217,7 +217,8 @@ impl Client {
         let give_up = Instant::now() + DEFINITE;
         let mut unknown = None;
         loop {
-            let outcome = answer::outcome(&planned.action, self.send(&url, request.clone()).await);
+            let outcome =
+                response::outcome(&planned.action, self.send(&url, request.clone()).await);
             let unexpected = |reason: &str| reason.starts_with(UNEXPECTED);
             match &outcome {
                 Outcome::Done { .. } => return outcome,
@@ -252,7 +253,7 @@ impl Client {
         let sent = self.connections.send(url, request.clone());
         let limit = self.shared.timeout * CALL_TIMEOUTS;
         match tokio::time::timeout(limit, sent).await {
-            Ok(reply) => lines::last_answer(&request, app::reply(&request, reply?)),
+            Ok(reply) => lines::last_response(&request, app::reply(&request, reply?)),
             Err(_) => Err(Failure { sent: true, reason: format!("no end within {limit:?}") }),
         }
     }

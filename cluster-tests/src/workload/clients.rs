@@ -127,7 +127,7 @@ mod tests {
     use std::sync::Mutex;
 
     use super::*;
-    use crate::fake_node::{FakeNode, answer};
+    use crate::fake_node::{FakeNode, response};
     use crate::history::{Action, Outcome};
     use crate::wait::{self, holds};
 
@@ -138,8 +138,8 @@ mod tests {
 
     fn put_or_get(request: &str) -> String {
         match request.starts_with("PUT") {
-            true => answer(200, &[("x-kvdb-applied", "yes"), ("x-kvdb-revision", "3")], ""),
-            false => answer(200, &[("etag", "\"2\""), ("x-kvdb-revision", "3")], "v"),
+            true => response(200, &[("x-kvdb-applied", "yes"), ("x-kvdb-revision", "3")], ""),
+            false => response(200, &[("etag", "\"2\""), ("x-kvdb-revision", "3")], "v"),
         }
     }
 
@@ -175,7 +175,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_client_that_does_not_know_is_not_used_again() {
-        let unknown = |_: &str| answer(503, &[("x-kvdb-applied", "unknown")], "");
+        let unknown = |_: &str| response(503, &[("x-kvdb-applied", "unknown")], "");
         let fake = FakeNode::start(unknown).await;
         let clients = Clients::start(&plan(20), vec![(1, fake.url.clone())], Instant::now());
         let operations = clients.finish().await;
@@ -203,12 +203,12 @@ mod tests {
 
     #[tokio::test]
     async fn what_was_never_sent_is_refused() {
-        let nobody = format!("http://127.0.0.1:{}", crate::place::free_port());
+        let nobody = format!("http://127.0.0.1:{}", crate::location::free_port());
         let outcomes = outcomes(nobody.clone()).await;
         assert!(outcomes.iter().all(|o| matches!(o, Outcome::Refused { .. })), "{outcomes:?}");
         // A node redirects before it does anything.
         let to_nobody = format!("{nobody}/x");
-        let fake = FakeNode::start(move |_| answer(307, &[("location", &to_nobody)], "")).await;
+        let fake = FakeNode::start(move |_| response(307, &[("location", &to_nobody)], "")).await;
         let outcomes = self::outcomes(fake.url.clone()).await;
         assert!(outcomes.iter().all(|o| matches!(o, Outcome::Refused { .. })), "{outcomes:?}");
     }
@@ -219,7 +219,7 @@ mod tests {
         let url = leader.url.clone();
         let follower = FakeNode::start(move |request| {
             let path = request.split(' ').nth(1).unwrap_or_default();
-            answer(307, &[("location", &format!("{url}{path}"))], "")
+            response(307, &[("location", &format!("{url}{path}"))], "")
         })
         .await;
         let outcomes = outcomes(follower.url.clone()).await;
@@ -234,7 +234,7 @@ mod tests {
     fn third_time(attempts: Attempts) -> impl Fn(&str) -> String + Send + Sync {
         move |request| {
             let key = request.lines().find_map(|line| line.strip_prefix("idempotency-key: "));
-            let Some(key) = key else { return answer(200, &[("etag", "\"2\"")], "7") };
+            let Some(key) = key else { return response(200, &[("etag", "\"2\"")], "7") };
             let mut attempts = attempts.lock().unwrap();
             let attempt = attempts.entry(key.to_owned()).or_default();
             *attempt += 1;
@@ -242,9 +242,9 @@ mod tests {
             let again = [("idempotency-replayed", "true"), ("x-kvdb-applied", "yes")];
             match *attempt {
                 1 => String::new(),
-                2 => answer(503, &[("x-kvdb-applied", "no")], ""),
-                3 => answer(200, &told, "7"),
-                _ => answer(200, &again, "7"),
+                2 => response(503, &[("x-kvdb-applied", "no")], ""),
+                3 => response(200, &told, "7"),
+                _ => response(200, &again, "7"),
             }
         }
     }

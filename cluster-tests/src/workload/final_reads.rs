@@ -6,7 +6,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::answer::{code, rows, version};
+use super::response::{code, rows, version};
 use super::{NAMES, app, leaves_row};
 use crate::cluster::Cluster;
 use crate::history::{Dump, Operation, Outcome, Resolution};
@@ -148,7 +148,7 @@ fn escaped(key: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fake_node::{FakeNode, answer};
+    use crate::fake_node::{FakeNode, response};
     use crate::history::{Action, Micro};
     use crate::http::Http;
 
@@ -159,7 +159,7 @@ mod tests {
     }
 
     async fn told(status: u16, headers: &'static [(&str, &str)], body: &'static str) -> String {
-        let fake = FakeNode::start(move |_| answer(status, headers, body)).await;
+        let fake = FakeNode::start(move |_| response(status, headers, body)).await;
         let reply = Http::default().get(format!("{}/b/op%2F1", fake.url)).send().await.unwrap();
         format!("{:?}", resolution(&reply)).chars().take(15).collect()
     }

@@ -42,7 +42,7 @@ fn line(bucket: &str, request: &Request) -> Option<Value> {
 }
 
 /// Returns the answer to the last line as if it had come alone. Does nothing to the answers of other requests.
-pub(super) fn last_answer(request: &Request, reply: Reply) -> Result<Reply, Failure> {
+pub(super) fn last_response(request: &Request, reply: Reply) -> Result<Reply, Failure> {
     if !request.path.ends_with("/scripts/") {
         return Ok(reply);
     }
@@ -124,19 +124,19 @@ mod tests {
         let missing =
             r#"{"status":404,"applied":"no","error":{"code":"key_not_found","message":"x"}}"#;
         let told = r#"{"status":200,"applied":"yes","revision":8,"body":"7"}"#;
-        let answer = last_answer(&asked, reply(&format!("{missing}\n{told}\n"))).unwrap();
+        let answer = last_response(&asked, reply(&format!("{missing}\n{told}\n"))).unwrap();
         assert_eq!((answer.status, answer.text().as_str()), (200, "7"));
         assert_eq!(answer.header("x-kvdb-revision"), Some("8"));
         assert_eq!(answer.header("x-kvdb-applied"), Some("yes"));
-        let answer = last_answer(&asked, reply(&format!("{told}\n{missing}\n"))).unwrap();
+        let answer = last_response(&asked, reply(&format!("{told}\n{missing}\n"))).unwrap();
         assert_eq!(answer.status, 404);
         assert!(answer.text().contains("key_not_found"));
         assert!(
-            last_answer(&asked, reply(told)).is_err_and(|failure| failure.sent),
+            last_response(&asked, reply(told)).is_err_and(|failure| failure.sent),
             "one is missing"
         );
-        assert!(last_answer(&asked, reply(&format!("{told}\nx"))).is_err());
+        assert!(last_response(&asked, reply(&format!("{told}\nx"))).is_err());
         let old = Reply { status: 405, ..reply("there is no POST here") };
-        assert!(last_answer(&asked, old).is_err_and(|failure| !failure.sent), "it did not run");
+        assert!(last_response(&asked, old).is_err_and(|failure| !failure.sent), "it did not run");
     }
 }

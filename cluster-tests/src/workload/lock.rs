@@ -2,7 +2,7 @@
 //! by fencing tokens.
 
 use super::{ClientSlot, Generator, PlannedCall};
-use crate::history::{Action, Answer, Outcome};
+use crate::history::{Action, Outcome, Response};
 
 pub(super) const SCRIPTS: &[(&str, &str)] = &[
     (
@@ -79,11 +79,11 @@ impl Generator for Lock {
                 self.life += 1;
                 (self.token, self.holds) = (None, false);
             }
-            (Action::Acquire { .. }, Outcome::Done { answer: Answer::Number(token), .. }) => {
+            (Action::Acquire { .. }, Outcome::Done { answer: Response::Number(token), .. }) => {
                 (self.token, self.holds) = (Some(*token), true);
             }
             (Action::Release { .. }, Outcome::Done { .. })
-            | (Action::Use { .. }, Outcome::Done { answer: Answer::Denied, .. }) => {
+            | (Action::Use { .. }, Outcome::Done { answer: Response::Denied, .. }) => {
                 self.holds = false;
             }
             _ => {}

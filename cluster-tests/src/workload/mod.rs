@@ -18,7 +18,6 @@
 //!   and new connections.
 //! - No history of a key, list or prefix gets too long: after some operations a new one replaces it.
 
-mod answer;
 mod app;
 mod append;
 mod bank;
@@ -35,6 +34,7 @@ mod list;
 mod lock;
 mod register;
 mod request;
+mod response;
 mod set;
 mod setup;
 mod stale;
@@ -176,7 +176,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::history::{Answer, Micro, Resolution};
+    use crate::history::{Micro, Resolution, Response};
     use crate::model::Bucket;
 
     fn slot(index: u64, count: u64, seed: u64) -> ClientSlot {
@@ -184,7 +184,7 @@ mod tests {
     }
 
     /// The requests of one client, answered by the model.
-    fn asked(workload: &str, index: u64, seed: u64, count: usize) -> Vec<PlannedCall> {
+    fn requested(workload: &str, index: u64, seed: u64, count: usize) -> Vec<PlannedCall> {
         let mut bucket = Bucket::of(workload);
         let mut generator = generator(workload, slot(index, 5, seed)).unwrap();
         (1..=count as u64)
@@ -200,9 +200,9 @@ mod tests {
     #[test]
     fn the_seed_and_the_seat_decide_what_is_asked() {
         for name in NAMES {
-            let first = asked(name, 1, 7, 300);
-            assert_eq!(first, asked(name, 1, 7, 300), "{name}");
-            assert_ne!(first, asked(name, 1, 8, 300), "{name}: another seed");
+            let first = requested(name, 1, 7, 300);
+            assert_eq!(first, requested(name, 1, 7, 300), "{name}");
+            assert_ne!(first, requested(name, 1, 8, 300), "{name}: another seed");
         }
         assert!(generator("nonsense", slot(0, 1, 1)).is_none());
     }
@@ -211,7 +211,7 @@ mod tests {
     fn every_kind_of_action_is_drawn() {
         let mut kinds = BTreeSet::new();
         for name in NAMES {
-            for planned in asked(name, 0, 3, 2000) {
+            for planned in requested(name, 0, 3, 2000) {
                 kinds.insert(format!("{name} {:?}", std::mem::discriminant(&planned.action)));
                 if let Action::Pair { ending, .. } = planned.action {
                     kinds.insert(format!("{ending:?}"));
@@ -225,7 +225,7 @@ mod tests {
 
     #[test]
     fn a_third_of_the_appends_only_read() {
-        let planned_calls = asked("append", 0, 3, 2000);
+        let planned_calls = requested("append", 0, 3, 2000);
         let reads = planned_calls.iter().filter(|planned| !planned.action.writes()).count();
         assert!((500..900).contains(&reads), "{reads} of 2000");
     }
@@ -250,7 +250,7 @@ mod tests {
         for id in 1..500 {
             let action = generator.next(id).action;
             let answer = bucket.step(&action, id);
-            assert_ne!(answer, Answer::Denied, "{action:?}");
+            assert_ne!(answer, Response::Denied, "{action:?}");
             moved += u64::from(action.writes());
             generator.observe(&action, &Outcome::Done { answer, revision: Some(id) });
         }
@@ -275,7 +275,7 @@ mod tests {
             let outcome = match id % 3 {
                 0 => Outcome::Refused { reason: reason() },
                 1 => Outcome::Unknown { reason: reason(), resolution: Resolution::None },
-                _ => Outcome::Done { answer: Answer::Number(1), revision: Some(id) },
+                _ => Outcome::Done { answer: Response::Number(1), revision: Some(id) },
             };
             if id % 3 == 2 && idempotent {
                 answered.insert(id);
@@ -297,7 +297,7 @@ mod tests {
             }
             let revision = Some(1000 + id / 2 - id % 5);
             greatest = greatest.max(revision);
-            generator.observe(&action, &Outcome::Done { answer: Answer::Written, revision });
+            generator.observe(&action, &Outcome::Done { answer: Response::Written, revision });
         }
         assert!(named > 50, "{named}");
     }
@@ -305,7 +305,7 @@ mod tests {
     #[test]
     fn elements_and_values_are_unique() {
         let mut seen = BTreeSet::new();
-        for planned in asked("append", 0, 3, 500) {
+        for planned in requested("append", 0, 3, 500) {
             let Action::Append { steps } = planned.action else { panic!("{planned:?}") };
             assert!((1..=4).contains(&steps.len()), "{steps:?}");
             for step in steps {
@@ -328,7 +328,7 @@ mod tests {
             }
             let answer = bucket.step(&planned.action, id);
             last = match (&planned.action, &answer) {
-                (Action::Get { key }, Answer::Value { value: Some(value), version }) => {
+                (Action::Get { key }, Response::Value { value: Some(value), version }) => {
                     Some((key.clone(), value.clone(), *version))
                 }
                 _ => None,

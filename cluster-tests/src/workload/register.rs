@@ -1,7 +1,7 @@
 //! The workload `register`: get, set, compare-and-set by `If-Match`, and delete single keys.
 
 use super::{ClientSlot, Generator, PlannedCall};
-use crate::history::{Action, Answer, Outcome};
+use crate::history::{Action, Outcome, Response};
 
 /// Keys in use at a time.
 const KEYS: u64 = 3;
@@ -48,7 +48,7 @@ impl Generator for Register {
     fn observe(&mut self, action: &Action, outcome: &Outcome) {
         if let Action::Get { key } = action
             && let Outcome::Done { answer, .. } = outcome
-            && let Answer::Value { value: Some(value), version: Some(version) } = answer
+            && let Response::Value { value: Some(value), version: Some(version) } = answer
         {
             self.read = Some((key.clone(), value.clone(), *version));
         }

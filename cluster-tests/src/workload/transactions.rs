@@ -2,7 +2,7 @@
 //! `POST /BUCKET`, unless they have changed since. A missing account has its starting balance.
 
 use super::{ClientSlot, Generator, PlannedCall};
-use crate::history::{Action, Answer, Outcome, Step, StepAnswer};
+use crate::history::{Action, Outcome, Response, Step, StepResponse};
 use crate::model::{ACCOUNTS, BALANCE, account_key};
 
 /// Maximum amount of a transfer.
@@ -70,12 +70,12 @@ impl Generator for Transactions {
         if action.writes() {
             return;
         }
-        let Outcome::Done { answer: Answer::Results(results), .. } = outcome else { return };
-        let balance = |result: &StepAnswer| match result {
-            StepAnswer::Value { value: Some(text), version } => {
+        let Outcome::Done { answer: Response::Results(results), .. } = outcome else { return };
+        let balance = |result: &StepResponse| match result {
+            StepResponse::Value { value: Some(text), version } => {
                 Some((text.parse().ok()?, *version))
             }
-            StepAnswer::Value { value: None, .. } => Some((BALANCE, None)),
+            StepResponse::Value { value: None, .. } => Some((BALANCE, None)),
             _ => None,
         };
         let accounts = results.iter().zip(0..ACCOUNTS);

@@ -8,8 +8,8 @@ use cluster_tests::cli::Cli;
 use cluster_tests::cluster::Cluster;
 use cluster_tests::http::Http;
 use cluster_tests::launch::Launch;
+use cluster_tests::location::Location;
 use cluster_tests::object_store::{Gate, ObjectStore};
-use cluster_tests::place::Place;
 use cluster_tests::process;
 use cluster_tests::scenario::Scenario;
 use cluster_tests::tools::sized;
@@ -198,7 +198,7 @@ async fn more_calls(cluster: &Cluster, calls: usize) {
 
 /// Starts a cluster of one node on restored data.
 async fn start_alone(data: &Path, launch: Launch) -> Cluster {
-    let place = Place::on_loopback(1, data.to_owned());
+    let place = Location::on_loopback(1, data.to_owned());
     let mut alone = Cluster::launch_at(&launch, data.with_extension("logs"), vec![place]);
     alone.ready().await;
     alone

@@ -15,7 +15,7 @@ use cluster_tests::counter::Counter;
 use cluster_tests::http::{Call, Outcome};
 use cluster_tests::lab::Disk;
 use cluster_tests::launch::Launch;
-use cluster_tests::place::Place;
+use cluster_tests::location::Location;
 use cluster_tests::scenario::Scenario;
 use cluster_tests::tools::{sized, skip};
 use cluster_tests::wait::{self, holds};
@@ -69,7 +69,7 @@ async fn cluster_of(
                 return None;
             }
         };
-        places.push(Place::on_loopback(id, disk.path().join("data")));
+        places.push(Location::on_loopback(id, disk.path().join("data")));
         disks.insert(id, disk);
     }
     let launch = launch.flag("--disk-reserve-bytes", reserve(mib));

@@ -155,7 +155,7 @@ async fn a_thousand_increments_are_a_thousand_whoever_dies_sized() {
     scenario.phase("calls once more, by another node");
     for call in answered.iter().step_by(sized(11, 1)) {
         let node = (call.node + 1) % cluster.ids().len();
-        ask_again(&cluster, *cluster.ids().get(node).unwrap(), call).await;
+        retry(&cluster, *cluster.ids().get(node).unwrap(), call).await;
     }
     check_count(&cluster).await;
 
@@ -166,7 +166,7 @@ async fn a_thousand_increments_are_a_thousand_whoever_dies_sized() {
     cluster.ready().await;
     for call in answered.iter().step_by(sized(29, 7)) {
         let id = rng.choice(&all).unwrap();
-        ask_again(&cluster, *id, call).await;
+        retry(&cluster, *id, call).await;
     }
     check_count(&cluster).await;
     cluster.agree().await;
@@ -265,7 +265,7 @@ async fn check_count(cluster: &Cluster) {
 }
 
 /// Repeats a call at a node: the answer must be the same, and must say that it is a repetition.
-async fn ask_again(cluster: &Cluster, id: u64, call: &Answered) {
+async fn retry(cluster: &Cluster, id: u64, call: &Answered) {
     let url = cluster.url(id);
     let reply = Connections::with_timeouts(CONNECT, ATTEMPT).send(url, request(call.serial)).await;
     let reply = reply.unwrap_or_else(|failure| panic!("{}", failure.reason));

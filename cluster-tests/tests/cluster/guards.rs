@@ -37,11 +37,11 @@ async fn with_one_voter_dead_the_others_are_kept_timed() {
 
     scenario.phase("what would end the writes is refused");
     let (dead_text, healthy_text) = (dead.to_string(), healthy.to_string());
-    refused(&cluster, leader, &["remove", &healthy_text], &format!("node {dead} does not answer"))
+    rejected(&cluster, leader, &["remove", &healthy_text], &format!("node {dead} does not answer"))
         .await;
-    refused(&cluster, healthy, &["transfer", &dead_text], "choose another voter").await;
+    rejected(&cluster, healthy, &["transfer", &dead_text], "choose another voter").await;
     cluster.kill(4);
-    refused(&cluster, leader, &["promote", "4"], "node 4 does not answer").await;
+    rejected(&cluster, leader, &["promote", "4"], "node 4 does not answer").await;
     load.more_acked(200, PATIENCE).await;
 
     scenario.phase("the dead one may go, and then the writes need both that are left");
@@ -89,7 +89,7 @@ async fn two_removals_at_once_do_not_end_the_writes_timed() {
 }
 
 /// Runs `kvdb cluster …`, which must fail quickly and say this.
-async fn refused(cluster: &Cluster, node: u64, args: &[&str], says: &str) {
+async fn rejected(cluster: &Cluster, node: u64, args: &[&str], says: &str) {
     let began = Instant::now();
     let output = cluster.cli(node, &[&["cluster"], args].concat());
     let took = began.elapsed();

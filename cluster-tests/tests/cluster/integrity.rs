@@ -157,7 +157,7 @@ fn check_no_base(cluster: &Cluster, backup: Child, store: &Path, error: &str) {
 
 /// Changes a row on a node, has it found, and gives the node a new copy.
 /// With `leads`, it leads until then, and the totals of its bucket match the row.
-async fn damage_and_renew(scenario: &Scenario, cluster: &mut Cluster, node: u64, leads: bool) {
+async fn corrupt_and_resync(scenario: &Scenario, cluster: &mut Cluster, node: u64, leads: bool) {
     let is_large = leads && sized(false, true);
     let slow = if is_large { LARGE } else { SMALL };
     add_ballast(cluster, node, slow.values).await;
@@ -200,10 +200,10 @@ async fn damage_and_renew(scenario: &Scenario, cluster: &mut Cluster, node: u64,
     assert!(why.contains("is damaged"), "{why}");
     let metrics = cluster.http.get(cluster.at(node, "/metrics")).expect(200).await.text();
     assert!(metrics.contains("\nkvdb_data_damaged 1\n"), "{metrics}");
-    restart_and_renew(scenario, cluster, node, other).await;
+    restart_and_resync(scenario, cluster, node, other).await;
 }
 
-async fn restart_and_renew(scenario: &Scenario, cluster: &mut Cluster, node: u64, other: u64) {
+async fn restart_and_resync(scenario: &Scenario, cluster: &mut Cluster, node: u64, other: u64) {
     let apples = cluster.at(node, &format!("/{BUCKET}/apples"));
     scenario.phase("a restart does not forget it, and the node passes writes on");
     cluster.kill(node);
@@ -247,10 +247,10 @@ async fn a_changed_row_is_found_and_mended_sized() {
     cluster.put_script(leader, BUCKET, "count", "kvdb.set('count', kvdb.var.number)").await;
 
     let follower = cluster.others(leader).pop().unwrap();
-    damage_and_renew(&scenario, &mut cluster, follower, false).await;
+    corrupt_and_resync(&scenario, &mut cluster, follower, false).await;
     // Its totals match its rows: only the comparison with others shows it.
     let leader = cluster.leader().await;
-    damage_and_renew(&scenario, &mut cluster, leader, true).await;
+    corrupt_and_resync(&scenario, &mut cluster, leader, true).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use cluster_tests::check;
 use cluster_tests::cluster::Cluster;
-use cluster_tests::history::{Answer, Dump, Finding, Operation, Outcome, Resolution};
+use cluster_tests::history::{Dump, Finding, Operation, Outcome, Resolution, Response};
 use cluster_tests::launch::Launch;
 use cluster_tests::model::Bucket;
 use cluster_tests::scenario::Scenario;
@@ -94,7 +94,7 @@ async fn run(scenario: &Scenario, cluster: Cluster, plan: &Plan) -> Vec<Operatio
 /// Returns the number of answers that it compared.
 fn replay(name: &str, operations: &[Operation], dumps: &[Dump]) -> usize {
     let own = operations.iter().filter(|operation| operation.workload == name);
-    let mut steps: Vec<(u64, bool, &Operation, &Answer)> = own
+    let mut steps: Vec<(u64, bool, &Operation, &Response)> = own
         .filter_map(|operation| match &operation.outcome {
             // A denial that the server itself writes does not say at which revision it was made.
             Outcome::Done { answer, revision: Some(revision) } => {
@@ -127,8 +127,8 @@ fn replay(name: &str, operations: &[Operation], dumps: &[Dump]) -> usize {
 }
 
 /// Returns true if an operation made its revision, and did not only read at it.
-fn wrote(operation: &Operation, answer: &Answer) -> bool {
-    operation.writes() && !matches!(answer, Answer::Denied | Answer::Failed)
+fn wrote(operation: &Operation, answer: &Response) -> bool {
+    operation.writes() && !matches!(answer, Response::Denied | Response::Failed)
 }
 
 /// Compares the outcome found by the final reads with the one that the test has hidden.

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use cluster_tests::http::{Http, Reply};
-use cluster_tests::place::free_port;
+use cluster_tests::location::free_port;
 use cluster_tests::relay::Relay;
 use cluster_tests::wait::holds;
 use serde_json::Value;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::http::{Http, Reply};
 use cluster_tests::launch::Launch;
-use cluster_tests::place::Place;
+use cluster_tests::location::Location;
 use cluster_tests::wait::{holds, try_until};
 use tokio::runtime::Handle;
 
@@ -127,9 +127,9 @@ fn operations_for(bytes: usize) -> usize {
 }
 
 /// Places a node on loopback, with defaults in everything.
-pub(crate) fn place(id: u64, dir: &Path) -> Place {
-    let place = Place::on_loopback(id, dir.join(format!("node-{id}")));
-    Place { prefix: die_with_parent(), ..place }
+pub(crate) fn place(id: u64, dir: &Path) -> Location {
+    let place = Location::on_loopback(id, dir.join(format!("node-{id}")));
+    Location { prefix: die_with_parent(), ..place }
 }
 
 async fn launched(launch: &Launch, dir: &Path) -> Result<Cluster, String> {

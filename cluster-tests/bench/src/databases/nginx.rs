@@ -4,7 +4,7 @@ use std::fs;
 use std::net::TcpStream;
 use std::path::Path;
 
-use cluster_tests::place::free_port;
+use cluster_tests::location::free_port;
 
 use super::cluster::READY;
 use super::dataset::Dataset;

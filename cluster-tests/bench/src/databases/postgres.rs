@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use cluster_tests::place::free_port;
+use cluster_tests::location::free_port;
 use cluster_tests::wait::holds;
 use kvdb::bench::Plan;
 use nix::unistd::Uid;

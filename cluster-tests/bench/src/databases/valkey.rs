@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use cluster_tests::place::free_port;
+use cluster_tests::location::free_port;
 
 use super::cluster::READY;
 use super::dataset::Dataset;

@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use cluster_tests::place::free_port;
+use cluster_tests::location::free_port;
 use kvdb_core::encoding;
 use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::CommandId;

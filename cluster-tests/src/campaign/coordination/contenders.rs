@@ -36,7 +36,7 @@ lock.check('resource', kvdb.var.token)
 local seen = lock.holder('resource') or 0";
 
 #[derive(Deserialize)]
-struct Place {
+struct Waiter {
     token: u64,
     held: bool,
 }
@@ -58,7 +58,7 @@ async fn contend(client: Arc<Client<LockModel>>, mut rng: Rng) {
         sleep(WORK).await;
         let before = lock(&client.model).known;
         let response = client.post_idempotent(&format!("{PATH}/{entry}"), "").await;
-        let Some(Place { token, mut held }) = response.json::<Place>() else { continue };
+        let Some(Waiter { token, mut held }) = response.json::<Waiter>() else { continue };
         lock(&client.model).issue(before, token);
         if held {
             lock(&client.model).hold(before, token);
@@ -85,7 +85,7 @@ async fn contend(client: Arc<Client<LockModel>>, mut rng: Rng) {
 async fn renew(client: &Client<LockModel>, token: u64) -> bool {
     let before = lock(&client.model).known;
     let response = client.post(&format!("{PATH}/renew?token={token}&wait=0.5")).await;
-    let is_held = response.json::<Place>().is_some_and(|place| place.held);
+    let is_held = response.json::<Waiter>().is_some_and(|place| place.held);
     if is_held {
         lock(&client.model).hold(before, token);
     }

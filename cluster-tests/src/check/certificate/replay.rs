@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use super::{Class, Entry};
 use crate::check::excuse::{Between, Excuses};
-use crate::check::{Objection, Part, RESOLUTION_ROWS, answer, violated};
-use crate::history::{Action, Answer, Micro};
+use crate::check::{Objection, Part, RESOLUTION_ROWS, response, violated};
+use crate::history::{Action, Micro, Response};
 use crate::model::{ACCOUNTS, Bucket, account_key, half, list_key};
 
 /// Characters of an answer that an objection shows.
@@ -48,7 +48,7 @@ impl<'a> Replay<'a> {
         let evidence = self.writers_of(&keys);
         let right = match action {
             Action::Revisit { key, from }
-                if answer(entry.operation) == Some(&Answer::Unchanged) =>
+                if response(entry.operation) == Some(&Response::Unchanged) =>
             {
                 self.unchanged(key, from, entry)
             }
@@ -61,10 +61,10 @@ impl<'a> Replay<'a> {
             Action::Remove { key, from } => self.swap(key, Some(from), None, entry),
             Action::Add { key, by } => self.add(key, *by, entry),
             Action::Delete { key } => self.delete(key, entry)?,
-            _ => match answer(entry.operation) {
+            _ => match response(entry.operation) {
                 Some(answer) => same(self.bucket.step(action, revision), answer),
                 None => match self.bucket.step(action, revision) {
-                    Answer::Denied | Answer::Failed => {
+                    Response::Denied | Response::Failed => {
                         Err("that it could not be applied then".to_owned())
                     }
                     _ => Ok(()),
@@ -75,7 +75,8 @@ impl<'a> Replay<'a> {
         if entry.class == Class::Write {
             self.writers.insert(revision, entry.operation.id);
             // An addition without an answer leaves an unknown number.
-            let known = answer(entry.operation).is_some() || !matches!(action, Action::Add { .. });
+            let known =
+                response(entry.operation).is_some() || !matches!(action, Action::Add { .. });
             for key in keys {
                 self.unversioned.remove(&key);
                 if known {
@@ -88,11 +89,11 @@ impl<'a> Replay<'a> {
 
     fn wrong(&self, entry: &Entry, model: &str, mut evidence: Vec<u64>) -> Objection {
         let operation = entry.operation;
-        if let Some((_, Some(version))) = answer(operation).and_then(Answer::shown) {
+        if let Some((_, Some(version))) = response(operation).and_then(Response::shown) {
             evidence.extend(self.writers.get(&version));
         }
         evidence.push(operation.id);
-        let told = match answer(operation) {
+        let told = match response(operation) {
             Some(answer) => short(&format!("{answer:?}")),
             None => "it was applied".to_owned(),
         };
@@ -118,7 +119,7 @@ impl<'a> Replay<'a> {
     /// A row with its version.
     fn row(&mut self, key: &str) -> Option<(String, Option<u64>)> {
         match self.bucket.step(&Action::Get { key: key.to_owned() }, 0) {
-            Answer::Value { value, version } => Some((value?, version)),
+            Response::Value { value, version } => Some((value?, version)),
             _ => None,
         }
     }
@@ -142,7 +143,7 @@ impl<'a> Replay<'a> {
 
     fn get(&mut self, key: &str, entry: &Entry) -> Result<(), String> {
         let revision = entry.revision;
-        let Some((value, version)) = answer(entry.operation).and_then(Answer::shown) else {
+        let Some((value, version)) = response(entry.operation).and_then(Response::shown) else {
             return Err("that a read has a value".to_owned());
         };
         let row = self.row(key);
@@ -191,7 +192,7 @@ impl<'a> Replay<'a> {
     }
 
     fn list(&mut self, prefix: &str, entry: &Entry) -> Result<(), String> {
-        let Some(Answer::Rows(shown)) = answer(entry.operation) else {
+        let Some(Response::Rows(shown)) = response(entry.operation) else {
             return Err("that a list has rows".to_owned());
         };
         let model = self.bucket.rows(prefix);
@@ -238,9 +239,9 @@ impl<'a> Replay<'a> {
         let row = self.row(key).map(|(value, _)| value);
         let between = self.between(key, entry.revision);
         let matches = row.as_deref() == from;
-        match answer(entry.operation) {
-            Some(Answer::Denied) if !matches || self.excuses.changes(key, between) => Ok(()),
-            None | Some(Answer::Written) if matches || self.excuses.shows(key, from, between) => {
+        match response(entry.operation) {
+            Some(Response::Denied) if !matches || self.excuses.changes(key, between) => Ok(()),
+            None | Some(Response::Written) if matches || self.excuses.shows(key, from, between) => {
                 self.leave(key, to, entry.revision);
                 Ok(())
             }
@@ -261,9 +262,9 @@ impl<'a> Replay<'a> {
         let row = self.row(key).map(|(value, _)| value);
         let number = row.and_then(|text| text.parse::<i64>().ok()).unwrap_or(0);
         let between = self.between(key, entry.revision);
-        let sum = match answer(entry.operation) {
+        let sum = match response(entry.operation) {
             None => number.saturating_add(by),
-            Some(Answer::Number(sum)) => *sum,
+            Some(Response::Number(sum)) => *sum,
             Some(_) => return Err("that an addition has a number".to_owned()),
         };
         let expected = number.saturating_add(by);
@@ -277,7 +278,7 @@ impl<'a> Replay<'a> {
 
     /// Deletes, at a revision of its own if there was something.
     fn delete(&mut self, key: &str, entry: &Entry) -> Result<Result<(), String>, Objection> {
-        if !matches!(answer(entry.operation), None | Some(Answer::Written)) {
+        if !matches!(response(entry.operation), None | Some(Response::Written)) {
             return Ok(Err("that a deletion is done".to_owned()));
         }
         if self.row(key).is_some() {
@@ -339,7 +340,7 @@ impl<'a> Replay<'a> {
     }
 }
 
-fn same(model: Answer, answer: &Answer) -> Result<(), String> {
+fn same(model: Response, answer: &Response) -> Result<(), String> {
     if model == *answer { Ok(()) } else { Err(format!("{model:?}")) }
 }
 

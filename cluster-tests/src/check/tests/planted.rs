@@ -5,8 +5,8 @@ use super::story::*;
 use super::*;
 use crate::history::Micro;
 
-use Answer::{Denied, Number, Written};
 use Micro::{Append, Read};
+use Response::{Denied, Number, Written};
 
 #[test]
 fn a_stale_read_names_the_write_and_the_read() {
@@ -66,7 +66,7 @@ fn a_denied_swap_that_had_to_succeed_is_found() {
 fn a_refused_value_that_is_read_is_found() {
     let story = Story::of("register")
         .done(0, 1, set("a", "1"), Written, 5)
-        .refused(2, 3, set("a", "2"))
+        .rejected(2, 3, set("a", "2"))
         .done(4, 5, get("a"), is("2", 6), 6)
         .dump(&[("a", "2")]);
     story.finds("linearizable", &[3]);
@@ -283,7 +283,7 @@ fn elements_twice_or_of_nobody_are_found() {
     let read = |list: &[u64]| {
         Story::of("append")
             .done(0, 1, txn(&[Append(1, 10)]), lists(&[]), 5)
-            .refused(2, 3, txn(&[Append(1, 11)]))
+            .rejected(2, 3, txn(&[Append(1, 11)]))
             .done(4, 5, txn(&[Read(1)]), lists(&[list]), 6)
     };
     read(&[10, 10]).finds("append", &[1, 3]);
@@ -306,12 +306,12 @@ fn unread_appends_of_the_reader_itself_are_no_cycle() {
 fn money_that_is_made_or_lost_is_found() {
     let mut balances = vec![100; 8];
     let story =
-        Story::of("bank").done(0, 1, Action::Balances, Answer::Balances(balances.clone()), 5);
+        Story::of("bank").done(0, 1, Action::Balances, Response::Balances(balances.clone()), 5);
     story.holds("bank");
     balances[3] = 99;
-    story.done(2, 3, Action::Balances, Answer::Balances(balances.clone()), 5).finds("bank", &[2]);
+    story.done(2, 3, Action::Balances, Response::Balances(balances.clone()), 5).finds("bank", &[2]);
     (balances[3], balances[4]) = (-1, 201);
-    let story = Story::of("bank").done(0, 1, Action::Balances, Answer::Balances(balances), 5);
+    let story = Story::of("bank").done(0, 1, Action::Balances, Response::Balances(balances), 5);
     story.finds("bank", &[1]);
 }
 
@@ -334,10 +334,10 @@ fn tokens_that_fall_are_found() {
 fn halves_that_differ_or_failed_are_found() {
     let pair = |value: &str, ending| Action::Pair { pair: 1, value: value.to_owned(), ending };
     let read = |a: Option<&str>, b: Option<&str>| {
-        let answer = Answer::Halves(a.map(str::to_owned), b.map(str::to_owned));
+        let answer = Response::Halves(a.map(str::to_owned), b.map(str::to_owned));
         Story::of("half")
             .done(0, 1, pair("x", Ending::Well), Written, 5)
-            .done(2, 3, pair("y", Ending::Memory), Answer::Failed, 5)
+            .done(2, 3, pair("y", Ending::Memory), Response::Failed, 5)
             .done(4, 5, Action::ReadPair { pair: 1 }, answer, 5)
     };
     read(Some("x"), Some("x")).holds("half");
@@ -363,7 +363,7 @@ fn inserts_that_are_lost_or_invented_are_found() {
     let story = |rows: &[(&str, &str)]| {
         Story::of("set")
             .done(0, 1, set("a", "1"), Written, 5)
-            .refused(0, 1, set("b", "2"))
+            .rejected(0, 1, set("b", "2"))
             .unknown(0, 1, set("c", "3"))
             .dump(rows)
     };
@@ -407,7 +407,7 @@ fn replicas_that_differ_are_found() {
 
 #[test]
 fn nothing_to_judge_is_no_pass() {
-    let story = Story::of("bank").refused(0, 1, Action::Balances);
+    let story = Story::of("bank").rejected(0, 1, Action::Balances);
     assert!(story.judge().iter().all(|verdict| verdict.finding != Finding::Holds));
     let story = Story::of("other").done(0, 1, get("a"), none(), 5);
     assert!(story.judge().iter().all(|verdict| verdict.finding != Finding::Holds));

@@ -4,8 +4,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
-use crate::history::{Action, Answer, Dump, Ending, Micro, Operation, Outcome, Resolution};
-use crate::history::{Step, StepAnswer};
+use crate::history::{Action, Dump, Ending, Micro, Operation, Outcome, Resolution, Response};
+use crate::history::{Step, StepResponse};
 use crate::model::{ACCOUNTS, Bucket};
 use crate::workload::{ClientSlot, Generator, generator};
 
@@ -99,7 +99,7 @@ struct Simulator {
     revision: u64,
     old: Vec<(Bucket, u64)>,
     operations: Vec<Operation>,
-    answers: BTreeMap<usize, (Answer, u64)>,
+    answers: BTreeMap<usize, (Response, u64)>,
     applied: BTreeMap<u64, u64>,
     /// The value of a key that each client saw last, and its lock token.
     seen: BTreeMap<(u64, String), String>,
@@ -183,7 +183,7 @@ impl Simulator {
             Outcome::Refused { reason: "no leader".to_owned() }
         } else {
             // Replaced at the end.
-            Outcome::Done { answer: Answer::Failed, revision: None }
+            Outcome::Done { answer: Response::Failed, revision: None }
         };
         match &outcome {
             Outcome::Done { .. } => self.at(applied, Event::Apply(at)),
@@ -329,18 +329,20 @@ impl Simulator {
     }
 
     /// Answers that come from an earlier time: a repeated answer, or an old state.
-    fn of_the_past(&mut self, action: &Action) -> Option<(Answer, u64)> {
+    fn of_the_past(&mut self, action: &Action) -> Option<(Response, u64)> {
         match action {
             Action::Repeat { of, key, by } => {
                 let at = usize::try_from(*of).unwrap() - 1;
-                let (Answer::Number(number), revision) = self.answers[&at] else { panic!("{of}") };
+                let (Response::Number(number), revision) = self.answers[&at] else {
+                    panic!("{of}")
+                };
                 if self.bug(Bug::DoneAgain, BUG_ONE_IN) {
                     self.planted += 1;
                     self.revision += 1;
                     let add = Action::Add { key: key.clone(), by: *by };
                     self.bucket.step(&add, self.revision);
                 }
-                Some((Answer::Again { number, replayed: true }, revision))
+                Some((Response::Again { number, replayed: true }, revision))
             }
             Action::GetAt { stale, min_revision, .. } => {
                 let behind = self.bug(Bug::Behind, 3);
@@ -355,12 +357,12 @@ impl Simulator {
                 let (value, version) = read.shown()?;
                 let (value, age_ms) = (value.map(str::to_owned), Some(1_000_000));
                 let age_ms = age_ms.filter(|_| *stale);
-                Some((Answer::Dated { value, version, age_ms, expires_at: None }, revision))
+                Some((Response::Dated { value, version, age_ms, expires_at: None }, revision))
             }
             Action::Get { key } if self.dead.contains_key(key) && self.bug(Bug::Undead, 2) => {
                 let value = self.dead.get(key).cloned();
                 self.planted += usize::from(self.bucket.rows(key).is_empty());
-                Some((Answer::Value { value, version: Some(1) }, self.revision))
+                Some((Response::Value { value, version: Some(1) }, self.revision))
             }
             _ => None,
         }
@@ -383,7 +385,7 @@ impl Simulator {
     }
 
     /// Executes a call, correctly or with the bug; returns the answer that the client receives.
-    fn executed(&mut self, operation: &Operation) -> (Answer, u64) {
+    fn executed(&mut self, operation: &Operation) -> (Response, u64) {
         if let Some(told) = self.of_the_past(&operation.action) {
             return told;
         }
@@ -399,13 +401,13 @@ impl Simulator {
             return (old.step(action, 0), self.revision);
         }
         let mut answer = self.bucket.step(action, self.revision + 1);
-        if answer == Answer::Denied
+        if answer == Response::Denied
             && let Some(action) = self.unconditional(action)
         {
             self.planted += 1;
             answer = self.bucket.step(&action, self.revision + 1);
-            if let (Answer::Results(results), Action::Txn { .. }) = (&mut answer, &action) {
-                results.splice(..0, [StepAnswer::Holds, StepAnswer::Holds]);
+            if let (Response::Results(results), Action::Txn { .. }) = (&mut answer, &action) {
+                results.splice(..0, [StepResponse::Holds, StepResponse::Holds]);
             }
         }
         if self.bug(Bug::FailedApplied, BUG_ONE_IN)
@@ -416,7 +418,7 @@ impl Simulator {
                 .step(&Action::Pair { pair, value, ending: Ending::Well }, self.revision + 1);
             self.planted += 1;
         }
-        let nothing = matches!(answer, Answer::Denied | Answer::Failed)
+        let nothing = matches!(answer, Response::Denied | Response::Failed)
             || !operation.writes()
             || (matches!(action, Action::Delete { .. }) && !rows_before);
         if nothing {
@@ -439,7 +441,7 @@ impl Simulator {
     fn row_is_there(&mut self, action: &Action) -> bool {
         let Action::Delete { key } = action else { return false };
         let row = self.bucket.step(&Action::Get { key: key.clone() }, 0);
-        !matches!(row, Answer::Value { value: None, .. })
+        !matches!(row, Response::Value { value: None, .. })
     }
 
     fn old_state(&mut self) -> (Bucket, u64) {
@@ -448,7 +450,7 @@ impl Simulator {
     }
 
     /// Plants the bug into an applied write.
-    fn spoil(&mut self, action: &Action, was: Option<Bucket>, answer: Answer) -> (Answer, u64) {
+    fn spoil(&mut self, action: &Action, was: Option<Bucket>, answer: Response) -> (Response, u64) {
         let revision = self.revision;
         if self.bug(Bug::AppliedTwice, BUG_ONE_IN) {
             self.planted += 1;
@@ -497,14 +499,14 @@ impl Simulator {
         self.at(next, Event::Begin(follower));
     }
 
-    fn learn(&mut self, client: u64, action: &Action, answer: &Answer) {
+    fn learn(&mut self, client: u64, action: &Action, answer: &Response) {
         match (action, answer) {
-            (Action::Get { key }, Answer::Value { value: Some(value), .. })
-            | (Action::Set { key, value }, Answer::Written)
-            | (Action::Cas { key, to: value, .. }, Answer::Written) => {
+            (Action::Get { key }, Response::Value { value: Some(value), .. })
+            | (Action::Set { key, value }, Response::Written)
+            | (Action::Cas { key, to: value, .. }, Response::Written) => {
                 self.seen.insert((client, key.clone()), value.clone());
             }
-            (Action::Acquire { .. }, Answer::Number(token)) => {
+            (Action::Acquire { .. }, Response::Number(token)) => {
                 self.tokens.insert(client, *token);
             }
             _ => {}

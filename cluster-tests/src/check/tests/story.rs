@@ -30,13 +30,13 @@ impl Story {
         began: u64,
         ended: u64,
         action: Action,
-        answer: Answer,
+        answer: Response,
         revision: u64,
     ) -> Self {
         self.with(began, ended, action, Outcome::Done { answer, revision: Some(revision) })
     }
 
-    pub(super) fn refused(self, began: u64, ended: u64, action: Action) -> Self {
+    pub(super) fn rejected(self, began: u64, ended: u64, action: Action) -> Self {
         self.with(began, ended, action, Outcome::Refused { reason: "overloaded".to_owned() })
     }
 
@@ -118,18 +118,18 @@ pub(super) fn add() -> Action {
     Action::Add { key: "c".to_owned(), by: 1 }
 }
 
-pub(super) fn is(value: &str, version: u64) -> Answer {
-    Answer::Value { value: Some(value.to_owned()), version: Some(version) }
+pub(super) fn is(value: &str, version: u64) -> Response {
+    Response::Value { value: Some(value.to_owned()), version: Some(version) }
 }
 
-pub(super) fn none() -> Answer {
-    Answer::Value { value: None, version: None }
+pub(super) fn none() -> Response {
+    Response::Value { value: None, version: None }
 }
 
 pub(super) fn txn(steps: &[Micro]) -> Action {
     Action::Append { steps: steps.to_vec() }
 }
 
-pub(super) fn lists(lists: &[&[u64]]) -> Answer {
-    Answer::Lists(lists.iter().map(|list| list.to_vec()).collect())
+pub(super) fn lists(lists: &[&[u64]]) -> Response {
+    Response::Lists(lists.iter().map(|list| list.to_vec()).collect())
 }

@@ -3,8 +3,8 @@
 
 use super::story::*;
 use super::*;
-use crate::history::{Step, StepAnswer};
-use Answer::{Denied, Number, Unchanged, Written};
+use crate::history::{Step, StepResponse};
+use Response::{Denied, Number, Unchanged, Written};
 
 /// A second of the run.
 const S: u64 = 1_000_000;
@@ -17,13 +17,13 @@ fn list() -> Action {
     Action::List { prefix: "x/".to_owned() }
 }
 
-fn rows(values: &[&str]) -> Answer {
-    Answer::Rows(values.iter().map(|value| ("x/a".to_owned(), (*value).to_owned())).collect())
+fn rows(values: &[&str]) -> Response {
+    Response::Rows(values.iter().map(|value| ("x/a".to_owned(), (*value).to_owned())).collect())
 }
 
-fn until(value: &str, expires_at: u64) -> Answer {
+fn until(value: &str, expires_at: u64) -> Response {
     let (value, version) = (Some(value.to_owned()), Some(1));
-    Answer::Dated { value, version, age_ms: None, expires_at: Some(expires_at) }
+    Response::Dated { value, version, age_ms: None, expires_at: Some(expires_at) }
 }
 
 /// A key that lives for two seconds, read and listed on the way.
@@ -95,7 +95,7 @@ fn a_key_that_dies_early_is_found_unless_a_clock_was_moved() {
 
 #[test]
 fn a_key_that_lives_too_long_is_found_unless_a_clock_was_moved() {
-    let late = |read: Action, answer: Answer| {
+    let late = |read: Action, answer: Response| {
         let story = Story::of("expiry").done(0, S / 10, set_for("1", 2), Written, 5);
         story.done(3 * S, 3 * S + 1, read, answer, 5)
     };
@@ -123,9 +123,9 @@ fn at(stale: bool, min_revision: Option<u64>) -> Action {
     Action::GetAt { key: "a".to_owned(), stale, min_revision }
 }
 
-fn aged(value: Option<&str>, version: Option<u64>, age_ms: u64) -> Answer {
+fn aged(value: Option<&str>, version: Option<u64>, age_ms: u64) -> Response {
     let value = value.map(str::to_owned);
-    Answer::Dated { value, version, age_ms: Some(age_ms), expires_at: None }
+    Response::Dated { value, version, age_ms: Some(age_ms), expires_at: None }
 }
 
 /// Two writes, the second at ten seconds.
@@ -189,7 +189,7 @@ fn an_answer_that_is_given_again_is_the_same() {
         Story::of("idempotent")
             .done(0, 1, add(), Number(1), 5)
             .done(2, 3, add(), Number(2), 6)
-            .done(4, 5, again, Answer::Again { number, replayed }, revision)
+            .done(4, 5, again, Response::Again { number, replayed }, revision)
             .dump(&[("c", "2")])
     };
     let right = asked_again(1, true, 5);
@@ -218,13 +218,13 @@ fn transfer(version: Option<u64>, value: &str) -> Action {
     Action::Txn { steps: vec![Step::Check { key: key(), version }, set] }
 }
 
-fn checked(version: u64) -> Answer {
-    Answer::Results(vec![StepAnswer::Holds, StepAnswer::Set { version }])
+fn checked(version: u64) -> Response {
+    Response::Results(vec![StepResponse::Holds, StepResponse::Set { version }])
 }
 
 #[test]
 fn two_transactions_on_one_version_are_found() {
-    let story = |second: Answer| {
+    let story = |second: Response| {
         Story::of("transactions")
             .done(0, 9, transfer(None, "90"), checked(5), 5)
             .done(0, 9, transfer(None, "80"), second.clone(), if second == Denied { 5 } else { 6 })
@@ -240,9 +240,9 @@ fn money_that_transactions_make_is_found() {
     let accounts = || (0..crate::model::ACCOUNTS).map(crate::model::account_key);
     let read = Action::Txn { steps: accounts().map(|key| Step::Get { key }).collect() };
     let told = |first: &str| {
-        let none = || StepAnswer::Value { value: None, version: None };
-        let first = StepAnswer::Value { value: Some(first.to_owned()), version: Some(5) };
-        Answer::Results([first].into_iter().chain(accounts().skip(1).map(|_| none())).collect())
+        let none = || StepResponse::Value { value: None, version: None };
+        let first = StepResponse::Value { value: Some(first.to_owned()), version: Some(5) };
+        Response::Results([first].into_iter().chain(accounts().skip(1).map(|_| none())).collect())
     };
     Story::of("transactions").done(0, 1, read.clone(), told("100"), 5).holds("bank");
     Story::of("transactions").done(0, 1, read, told("99"), 5).finds("bank", &[1]);

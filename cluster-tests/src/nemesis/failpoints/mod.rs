@@ -13,7 +13,7 @@ use armed::Armed;
 pub(super) use orderings::ORDERINGS;
 pub(crate) use orderings::{LEFT_JOINT, STALE_CONFIRMATION, UNSYNCED_ACK};
 
-use super::{Evidence, Fault, Kind, Task, Testbed, ask, node, pick};
+use super::{Evidence, Fault, Kind, Task, Testbed, node, pick, requests};
 use crate::lab::Needs;
 use crate::launch::ADMIN_KEY;
 use crate::wait::{holds, poll};
@@ -132,9 +132,9 @@ fn follower(testbed: &mut Testbed, leader: u64) -> Result<u64, String> {
 /// Kills a follower, and waits until the leader has purged the entries that it needs next.
 async fn outlast_log(testbed: &mut Testbed, id: u64) -> Result<(), String> {
     node::kill(testbed, &[id]).await?;
-    let needed = ask::leader(testbed).await?.last_log_index.map(|last| last + 1);
+    let needed = requests::leader(testbed).await?.last_log_index.map(|last| last + 1);
     poll!(LOAD, {
-        let purged = ask::leader(testbed).await?.purged_index;
+        let purged = requests::leader(testbed).await?.purged_index;
         holds(purged > needed, || format!("the log is purged up to {purged:?}, not {needed:?}"))
     })
 }

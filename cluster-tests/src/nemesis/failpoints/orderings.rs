@@ -10,7 +10,9 @@ use super::armed::Armed;
 use super::{LOAD, follower};
 use crate::lab::Needs;
 use crate::launch::ADMIN_KEY;
-use crate::nemesis::{Evidence, Fault, Kind, Task, Testbed, ask, membership, network, node, pick};
+use crate::nemesis::{
+    Evidence, Fault, Kind, Task, Testbed, membership, network, node, pick, requests,
+};
 use crate::wait::{holds, poll};
 
 /// The trouble of a leader that serves a linearizable read while it is cut off.
@@ -110,7 +112,7 @@ impl Ordering {
             .install(testbed)
             .await?;
         let new = poll!(membership::LEADER, {
-            let new = ask::leader(testbed).await?.node_id;
+            let new = requests::leader(testbed).await?.node_id;
             holds(new != old, || format!("node {old} still leads")).map(|()| new)
         })?;
         // Clients write at the new leader, and then read at the old one.
@@ -153,7 +155,7 @@ impl Ordering {
         // The old leader cannot respond to this while the fault lasts.
         let _transfer = JoinSet::from_iter([transfer.bearer(ADMIN_KEY).send()]);
         let new = poll!(membership::LEADER, {
-            let new = ask::leader(testbed).await?.node_id;
+            let new = requests::leader(testbed).await?.node_id;
             holds(new != old, || format!("node {old} still leads")).map(|()| new)
         })?;
         let read = testbed.cluster.http.get(testbed.cluster.at(old, "/no-such-bucket/key"));
@@ -193,7 +195,7 @@ impl Ordering {
         })?;
         self.armed.arm(testbed, slow, "before-install", "delay 0")?;
         self.armed.disarm(leader, "before-checkpoint");
-        ask::change(testbed, "POST", "/-/cluster/snapshot", "").await?;
+        requests::change(testbed, "POST", "/-/cluster/snapshot", "").await?;
         self.armed.reached(slow, "before-install").await?;
         sleep(2 * SETTLE).await;
         let index = acknowledged(testbed, leader, slow).await?;
@@ -221,7 +223,7 @@ impl Ordering {
         node::kill(testbed, &[old]).await?;
         node::start(testbed, &[old]).await?;
         let finished = poll!(membership::LEADER, {
-            let voters = ask::leader(testbed).await?.ids("voter");
+            let voters = requests::leader(testbed).await?.ids("voter");
             holds(!voters.contains(&added), || format!("the voters are {voters:?}"))
         });
         if let Err(why) = finished {

@@ -1,8 +1,8 @@
 //! An invented run with an example of everything, for the tests.
 
 use crate::history::{
-    Action, Answer, Dump, FaultRecord, Finding, Micro, Micros, Operation, Outcome, Resolution, Run,
-    Verdict,
+    Action, Dump, FaultRecord, Finding, Micro, Micros, Operation, Outcome, Resolution, Response,
+    Run, Verdict,
 };
 
 const SECOND: Micros = 1_000_000;
@@ -95,10 +95,10 @@ fn operation(id: u64, operations: u64) -> Operation {
     let struck = FAULTS.iter().any(|(.., from, to)| (*from..(from + to) / 2).contains(&second));
     let took = 800 + rng.u64(0..1_500) + if rng.u64(0..50) == 0 { 25_000 } else { 0 };
     let (outcome, took) = match (struck, rng.u64(0..20)) {
-        (true, 0..8) => (refused(), took),
+        (true, 0..8) => (rejected(), took),
         (true, 8) => (unknown(id), 2 * SECOND),
         (true, _) => (done(id), took * rng.u64(10..300)),
-        (false, 0) => (Outcome::Done { answer: Answer::Denied, revision: Some(id) }, took),
+        (false, 0) => (Outcome::Done { answer: Response::Denied, revision: Some(id) }, took),
         (false, _) => (done(id), took),
     };
     let workloads = ["append", "bank", "counter", "register"];
@@ -116,10 +116,10 @@ fn operation(id: u64, operations: u64) -> Operation {
 }
 
 fn done(id: u64) -> Outcome {
-    Outcome::Done { answer: Answer::Written, revision: Some(id) }
+    Outcome::Done { answer: Response::Written, revision: Some(id) }
 }
 
-fn refused() -> Outcome {
+fn rejected() -> Outcome {
     Outcome::Refused { reason: "503 no_leader: no leader is known".into() }
 }
 
@@ -153,48 +153,50 @@ fn call(
     }
 }
 
-fn answered(answer: Answer, revision: u64) -> Outcome {
+fn responded(answer: Response, revision: u64) -> Outcome {
     Outcome::Done { answer, revision: Some(revision) }
 }
 
 fn stale_read() -> Vec<Operation> {
     let set = |value: &str| Action::Set { key: "k3".into(), value: value.into() };
     let get = || Action::Get { key: "k3".into() };
-    let value =
-        |value: &str, version| Answer::Value { value: Some(value.into()), version: Some(version) };
+    let value = |value: &str, version| Response::Value {
+        value: Some(value.into()),
+        version: Some(version),
+    };
     let lost = Outcome::Unknown {
         reason: "connection reset by peer".into(),
         resolution: Resolution::Applied(20_118),
     };
     vec![
-        call(900_001, 4, set("<b>4</b>"), (10, 1_310), answered(Answer::Written, 20_101)),
-        call(900_002, 7, set("8101"), (900, 2_450), answered(Answer::Written, 20_113)),
+        call(900_001, 4, set("<b>4</b>"), (10, 1_310), responded(Response::Written, 20_101)),
+        call(900_002, 7, set("8101"), (900, 2_450), responded(Response::Written, 20_113)),
         call(900_003, 2, set("8107"), (1_100, 901_000), lost),
-        call(900_004, 4, get(), (2_600, 3_900), answered(value("8101", 20_113), 20_115)),
-        call(900_005, 9, get(), (4_200, 5_050), answered(value("<b>4</b>", 20_101), 20_102)),
+        call(900_004, 4, get(), (2_600, 3_900), responded(value("8101", 20_113), 20_115)),
+        call(900_005, 9, get(), (4_200, 5_050), responded(value("<b>4</b>", 20_101), 20_102)),
     ]
 }
 
 fn lost_append() -> Vec<Operation> {
     let append = |steps: Vec<Micro>| Action::Append { steps };
-    let lists = |lists: Vec<Vec<u64>>| Answer::Lists(lists);
+    let lists = |lists: Vec<Vec<u64>>| Response::Lists(lists);
     let both = vec![Micro::Append(2, 411), Micro::Read(5)];
     let reads = vec![Micro::Read(2), Micro::Read(5)];
     vec![
-        call(900_101, 12, append(both), (50_000, 52_300), answered(lists(vec![vec![3]]), 20_500)),
+        call(900_101, 12, append(both), (50_000, 52_300), responded(lists(vec![vec![3]]), 20_500)),
         call(
             900_102,
             14,
             append(vec![Micro::Append(2, 412)]),
             (52_400, 53_300),
-            answered(lists(vec![]), 20_504),
+            responded(lists(vec![]), 20_504),
         ),
         call(
             900_103,
             15,
             append(reads),
             (53_900, 54_700),
-            answered(lists(vec![vec![412], vec![3]]), 20_505),
+            responded(lists(vec![vec![412], vec![3]]), 20_505),
         ),
     ]
 }

@@ -1,6 +1,6 @@
 //! Jobs that run scripts: timers, repetition, queues, failures, pauses and copies.
 
-use cluster_tests::place::Place;
+use cluster_tests::location::Location;
 
 use super::*;
 use crate::project::Project;
@@ -229,7 +229,7 @@ async fn copies_keep_their_jobs_and_are_paused() {
 
     shop.ok("backup create store");
     assert!(shop.ok("restore --from store --data restored").stderr.contains("kvdb job resume"));
-    let place = Place::on_loopback(1, shop.path("restored"));
+    let place = Location::on_loopback(1, shop.path("restored"));
     shop.cluster = Cluster::launch_at(&Launch::of(1), shop.path("second"), vec![place]);
     shop.cluster.ready().await;
     assert!(shop.ok("job run shop z6").stderr.contains("restored or imported copy"));

@@ -3,7 +3,6 @@
 mod copies;
 mod dev;
 mod dry_run;
-mod edges;
 mod examples;
 mod fetches;
 mod folder;
@@ -15,6 +14,7 @@ mod logs;
 mod marker;
 mod project;
 mod push;
+mod real_requests;
 mod runner;
 mod same_on_all_nodes;
 mod sends;

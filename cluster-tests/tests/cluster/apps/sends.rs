@@ -224,7 +224,7 @@ async fn a_single_node_settles_its_sends_before_it_stops_timed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_node_itself_is_out_of_reach_behind_a_port_mapping() {
-    let advertised = format!("http://127.0.0.1:{}", cluster_tests::place::free_port());
+    let advertised = format!("http://127.0.0.1:{}", cluster_tests::location::free_port());
     let (shop, _) = start("sends-own", allowing(1).flag("--advertise", advertised), REPLY).await;
     shop.push_jobs(json!({"endpoints": {"own": {"url": shop.cluster.url(1)}}}), &[], &[]).await;
     shop.ok(r#"job put shop y {"endpoint":"own","request":{"method":"GET","path":"/metrics"}}"#);

@@ -70,7 +70,7 @@ async fn watch_moves(scenario: &Scenario, fixture: &Fixture, isolated: u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_isolated_leader_answers_a_pending_write_timed_nightly() {
     let scenario = Scenario::begin("isolated-write");
-    answers_a_pending_write(&scenario, &Fixture::start(&scenario, Launch::of(3)).await).await;
+    responds_to_a_pending_write(&scenario, &Fixture::start(&scenario, Launch::of(3)).await).await;
 }
 
 /// A host with network storage can lose its peers and its disk at once.
@@ -79,10 +79,10 @@ async fn an_isolated_leader_answers_a_pending_write_while_its_disk_hangs_timed_n
     let scenario = Scenario::begin("isolated-hung-write");
     let fixture = Fixture::start(&scenario, Launch::of(3)).await;
     fixture.shim.hang_syncs(fixture.leader);
-    answers_a_pending_write(&scenario, &fixture).await;
+    responds_to_a_pending_write(&scenario, &fixture).await;
 }
 
-async fn answers_a_pending_write(scenario: &Scenario, fixture: &Fixture) {
+async fn responds_to_a_pending_write(scenario: &Scenario, fixture: &Fixture) {
     let increment = |id| {
         let call = fixture.cluster.http.call("PATCH", fixture.cluster.at(id, "/b/count"));
         call.body("+1")

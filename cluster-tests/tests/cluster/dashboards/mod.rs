@@ -92,7 +92,7 @@ async fn prometheus_queries_find_what_nodes_export_ci() {
     queries.extend(alerts.iter().map(Query::of_alert));
     scenario.figure("queries", queries.len());
     wait::until("the series of all queries", PATIENCE, async || {
-        ask_for_everything(&cluster, leader).await;
+        request_everything(&cluster, leader).await;
         let mut failures = Vec::new();
         for query in &queries {
             failures.extend(query.check(&prometheus).await.err());
@@ -130,7 +130,7 @@ async fn alerting(prometheus: &Prometheus) -> Vec<String> {
 }
 
 /// Makes the nodes answer, redirect, forward, refuse and fail requests of each kind that the queries name.
-async fn ask_for_everything(cluster: &Cluster, leader: u64) {
+async fn request_everything(cluster: &Cluster, leader: u64) {
     const ROUNDS: usize = 20;
     let follower = cluster.others(leader).into_iter().next().unwrap();
     // A watch has no end, so the call fails.

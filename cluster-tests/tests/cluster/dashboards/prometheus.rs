@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cluster_tests::cluster::Cluster;
 use cluster_tests::http::Http;
-use cluster_tests::place::free_port;
+use cluster_tests::location::free_port;
 use cluster_tests::scenario::Scenario;
 use cluster_tests::tls::Certificates;
 use cluster_tests::wait::{self, holds};
@@ -59,13 +59,13 @@ impl Prometheus {
 
     /// The present series of an expression, each with its labels; an error if it is wrong.
     pub(super) async fn query(&self, expr: &str) -> Result<Vec<Value>, String> {
-        let data = self.ask(&format!("query?query={}", escaped(expr))).await?;
+        let data = self.request(&format!("query?query={}", escaped(expr))).await?;
         data["result"].as_array().cloned().ok_or_else(|| format!("no list: {data}"))
     }
 
     /// The alerting rules that it has loaded, each with the name of its `group`.
     pub(super) async fn alerts(&self) -> Result<Vec<Value>, String> {
-        let mut data = self.ask("rules?type=alert").await?;
+        let mut data = self.request("rules?type=alert").await?;
         let groups = data["groups"].as_array_mut().ok_or("no groups")?;
         let rules = groups.iter_mut().flat_map(|group| {
             let name = group["name"].clone();
@@ -76,7 +76,7 @@ impl Prometheus {
         Ok(rules.collect())
     }
 
-    async fn ask(&self, path: &str) -> Result<Value, String> {
+    async fn request(&self, path: &str) -> Result<Value, String> {
         let reply = self.http.get(format!("{}/api/v1/{path}", self.url)).send().await;
         let mut reply = reply.map_err(|failure| failure.reason)?.json();
         holds(reply["status"] == "success", || reply["error"].to_string())?;

@@ -1,7 +1,7 @@
 //! Copies at their limits: little space, the largest row, a purged log and a younger cluster.
 
 use cluster_tests::lab::Disk;
-use cluster_tests::place::Place;
+use cluster_tests::location::Location;
 use cluster_tests::tools::skip;
 
 use super::*;
@@ -14,7 +14,7 @@ async fn a_bucket_that_does_not_fit_never_stops_the_targets_other_buckets_nightl
         Err(why) => return skip(&format!("cannot mount a disk image: {why}")),
     };
     let launch = Launch::of(1).flag("--disk-reserve-bytes", 64 << 20);
-    let places = vec![Place::on_loopback(1, disk.path().join("data"))];
+    let places = vec![Location::on_loopback(1, disk.path().join("data"))];
     let new = Side::of(Cluster::launch_at(&launch, scenario.dir().join("new"), places)).await;
     new.cluster.create_bucket(1, "tenant", "").await;
     let old = Side::with_shop(&scenario, "old").await;

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use cluster_tests::place::free_port;
+use cluster_tests::location::free_port;
 use fastrand::Rng;
 
 use super::gate::Gate;

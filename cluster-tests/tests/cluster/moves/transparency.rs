@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use cluster_tests::contract::read_texts;
-use cluster_tests::session::{Place, Report, Session};
+use cluster_tests::session::{Report, Session, Target};
 use cluster_tests::tools::sized;
 use fastrand::Rng;
 use serde_json::json;
@@ -195,7 +195,7 @@ async fn a_forwarding_source_responds_as_the_contract_says_solo_nightly() {
         let digest = new.cluster.agree().await;
         let run = async |side: &Side, bucket: String| {
             let url = side.cluster.url(side.node).to_owned();
-            let place = Place { url, base_revision: digest.bucket(&bucket).revision, bucket };
+            let place = Target { url, base_revision: digest.bucket(&bucket).revision, bucket };
             session.run(&side.cluster.http, &place).await
         };
         let (expected, got) = tokio::join!(run(&new, direct), run(&old, moved));

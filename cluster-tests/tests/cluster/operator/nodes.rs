@@ -3,7 +3,7 @@
 use cluster_tests::cli::Cli;
 use cluster_tests::cluster::Cluster;
 use cluster_tests::launch::{CLUSTER_SECRET, Launch};
-use cluster_tests::place::Place;
+use cluster_tests::location::Location;
 
 use super::{Site, TIMEOUT};
 
@@ -14,7 +14,7 @@ async fn nodes_that_were_each_restored_warn_of_each_other() {
     site.until_served(1, "/metrics", r#"kvdb_warning{kind="other_cluster"} 0"#).await;
     let restore = |id| {
         site.ok(&format!("restore --from store --data d{id} --node-id {id}"));
-        Place::on_loopback(id, site.path(&format!("d{id}")))
+        Location::on_loopback(id, site.path(&format!("d{id}")))
     };
     let launch = Launch::of(3).flag("--task-intervals", "join=100ms");
     site.cluster =
@@ -63,7 +63,7 @@ async fn a_copy_of_a_running_node_does_not_take_its_place() {
     let mut twin = Cluster::launch_at(
         &launch,
         site.path("twin"),
-        vec![Place::on_loopback(3, site.path("copy"))],
+        vec![Location::on_loopback(3, site.path("copy"))],
     );
     assert!(!twin.process(3).exited(TIMEOUT).await.success());
     twin.until_logged(3, "node 3 is still running at").await;

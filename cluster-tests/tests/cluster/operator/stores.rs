@@ -7,7 +7,7 @@ use cluster_tests::cli::Cli;
 
 use cluster_tests::faulty_s3::{self, Fault, FaultyS3, STORE, files};
 use cluster_tests::launch::Launch;
-use cluster_tests::place::free_port;
+use cluster_tests::location::free_port;
 use cluster_tests::scenario::Scenario;
 use cluster_tests::{tools, wait};
 

@@ -198,7 +198,7 @@ async fn newer_files(old: &Release) {
         scenario.phase(name);
         let original = fs::read(file).unwrap();
         fs::write(file, newer).unwrap();
-        refuses(&mut cluster, why).await;
+        rejects(&mut cluster, why).await;
         fs::write(file, original).unwrap();
     }
 
@@ -206,14 +206,14 @@ async fn newer_files(old: &Release) {
     let config = scenario.dir().join("kvdb.toml");
     fs::write(&config, "future-option = \"new\"\n").unwrap();
     cluster.process(1).set_flag("--config", &config.display().to_string());
-    refuses(&mut cluster, "future-option").await;
+    rejects(&mut cluster, "future-option").await;
     fs::write(&config, "").unwrap();
     cluster.restart(1);
     cluster.ready().await;
 }
 
 /// Starts the node, which must exit and say why.
-async fn refuses(cluster: &mut Cluster, why: &str) {
+async fn rejects(cluster: &mut Cluster, why: &str) {
     cluster.restart(1);
     let exit = cluster.process(1).exited(PATIENCE).await;
     let log = cluster.log_tail(1);

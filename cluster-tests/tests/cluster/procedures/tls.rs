@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::http::Http;
 use cluster_tests::launch::Launch;
-use cluster_tests::place::Place;
+use cluster_tests::location::Location;
 use cluster_tests::scenario::Scenario;
 use cluster_tests::tls::Certificates;
 use cluster_tests::wait::{self, holds};
@@ -245,7 +245,7 @@ async fn silent_connections_to_peer_ports_cause_no_election_sized_timed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_needs_no_cas_of_the_system() {
     let scenario = Scenario::begin("no-cas");
-    let mut place = Place::on_loopback(1, scenario.dir().join("node-1"));
+    let mut place = Location::on_loopback(1, scenario.dir().join("node-1"));
     for name in ["SSL_CERT_FILE", "SSL_CERT_DIR"] {
         place.env.push((name.to_owned(), "/nonexistent".to_owned()));
     }

@@ -79,7 +79,7 @@ async fn rolling_upgrade(from: &Release) {
     let before = trial.cluster.cli(others[0], &["cluster", "version"]);
     assert!(before.stdout.contains(&format!("works by version {version}")), "{before:?}");
     if version < newest {
-        refuse_to_raise(&mut trial.cluster, *old, version).await;
+        reject_raising(&mut trial.cluster, *old, version).await;
     }
     step(&mut trial, "the last one", &[*old], &present, &mut writes).await;
 
@@ -146,7 +146,7 @@ async fn call_every_way(cluster: &Cluster, node: u64, serial: u64) -> u64 {
 }
 
 /// While one node has the released binary, the version is not raised; the refusal names the node.
-async fn refuse_to_raise(cluster: &mut Cluster, old: u64, version: u64) {
+async fn reject_raising(cluster: &mut Cluster, old: u64, version: u64) {
     for id in cluster.ids() {
         let raised = cluster.cli(id, &["cluster", "version", "--raise"]);
         let is_0_1_itself = id == old && raised.stderr.contains("this node runs version 0.1");

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cluster_tests::cluster::Cluster;
 use cluster_tests::launch::{CLUSTER_SECRET, Launch};
-use cluster_tests::place::Place;
+use cluster_tests::location::Location;
 use cluster_tests::process;
 use cluster_tests::scenario::Scenario;
 use cluster_tests::wait::{self, holds};
@@ -68,19 +68,19 @@ async fn opens_whole(release: &Release) {
     scenario.phase(&format!("start a node on the data of {}", release.name));
     unpack(&scenario, &data.join("data.tar.gz"));
     let mut cluster = start(&scenario).await;
-    check_answers(&cluster, 1, &reads).await;
+    check_responses(&cluster, 1, &reads).await;
 
     scenario.phase("kill it and start it again");
     cluster.kill(1);
     cluster.restart(1);
     cluster.ready().await;
-    check_answers(&cluster, 1, &reads).await;
+    check_responses(&cluster, 1, &reads).await;
 
     scenario.phase("a new node joins, and answers the same");
     cluster.add_node(2, CLUSTER_SECRET);
     cluster.ready().await;
-    check_answers(&cluster, 2, &reads).await;
-    check_answers(&cluster, 2, &writes).await;
+    check_responses(&cluster, 2, &reads).await;
+    check_responses(&cluster, 2, &writes).await;
     if data.join("commands.md").exists() {
         unpack(&scenario, &data.join("backup.tar.gz"));
         run_transcript(&scenario, &cluster, &data.join("commands.md")).await;
@@ -135,10 +135,10 @@ async fn restores_whole(release: &Release, archive: &str, options: &[&str]) {
         exchange["answer_headers"].as_object_mut().unwrap().remove("x-kvdb-revision");
         format!("{exchange}\n")
     });
-    check_answers(&cluster, 1, &reads.collect::<String>()).await;
+    check_responses(&cluster, 1, &reads.collect::<String>()).await;
     // The responses to the writes of earlier releases have revisions from before the restore.
     if release.cluster_version >= 4 {
-        check_answers(&cluster, 1, &read(&data.join("writes.jsonl"))).await;
+        check_responses(&cluster, 1, &read(&data.join("writes.jsonl"))).await;
     }
 }
 
@@ -193,7 +193,7 @@ async fn imported_buckets_work_as_in_their_release() {
                 assert!(imported.success, "{imported:?}");
             }
         }
-        check_answers(&cluster, 1, &exchanges).await;
+        check_responses(&cluster, 1, &exchanges).await;
     }
 }
 
@@ -243,9 +243,9 @@ fn unpack(scenario: &Scenario, archive: &Path) {
 
 /// Starts a node on the directory `d`.
 async fn start(scenario: &Scenario) -> Cluster {
-    let place = Place {
+    let place = Location {
         env: vec![("KVDB_CLUSTER_SECRET".to_owned(), CLUSTER_SECRET.to_owned())],
-        ..Place::on_loopback(1, scenario.dir().join("d"))
+        ..Location::on_loopback(1, scenario.dir().join("d"))
     };
     let launch = Launch::of(1).flag("--idempotency-seconds", IDEMPOTENCY_SECONDS);
     let mut cluster = Cluster::launch_at(&launch, scenario.dir().join("logs"), vec![place]);
@@ -267,7 +267,7 @@ fn replace_numbers(text: &str, label: &str, replacement: &str) -> String {
 }
 
 /// Asks a node what the released version was asked, and compares the answers.
-async fn check_answers(cluster: &Cluster, id: u64, exchanges: &str) {
+async fn check_responses(cluster: &Cluster, id: u64, exchanges: &str) {
     let mut failures = Vec::new();
     for line in exchanges.lines() {
         let exchange: Exchange = serde_json::from_str(line).expect("a line is an exchange");

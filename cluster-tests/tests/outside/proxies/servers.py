@@ -52,7 +52,7 @@ def wait_for(what, condition):
 
 
 def reserve_ports():
-    """Yields free ports. Follows cluster-tests/src/place.rs, so that no concurrent test gets the same ones."""
+    """Yields free ports. Follows cluster-tests/src/location.rs, so that no concurrent test gets the same ones."""
     blocks = list(range(20_000, 32_000, 20))
     random.SystemRandom().shuffle(blocks)
     locks = []

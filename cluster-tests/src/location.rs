@@ -7,7 +7,7 @@ use std::sync::Mutex;
 
 /// The place of a node on this machine.
 #[derive(Clone, Debug)]
-pub struct Place {
+pub struct Location {
     /// The node's id.
     pub id: u64,
     /// The address that it serves on.
@@ -24,12 +24,12 @@ pub struct Place {
     pub env: Vec<(String, String)>,
 }
 
-impl Place {
+impl Location {
     /// A place on loopback, with ports of its own.
     pub fn on_loopback(id: u64, data: PathBuf) -> Self {
         let (port, peer_port) = (free_port(), free_port());
         let host = "127.0.0.1".to_owned();
-        Place { id, host, port, peer_port, data, prefix: Vec::new(), env: Vec::new() }
+        Location { id, host, port, peer_port, data, prefix: Vec::new(), env: Vec::new() }
     }
 }
 

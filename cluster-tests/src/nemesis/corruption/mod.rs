@@ -25,7 +25,7 @@ use std::time::{Duration, Instant};
 use self::files::{Found, Sort};
 use self::outcome::Outcome;
 use super::membership;
-use super::{Evidence, Fault, Kind, Task, Testbed, ask, node, pick};
+use super::{Evidence, Fault, Kind, Task, Testbed, node, pick, requests};
 use crate::lab::Needs;
 use crate::wait::{holds, poll};
 
@@ -100,7 +100,7 @@ enum Harm {
     Wipe,
 }
 
-struct Damage {
+struct Corruption {
     node: u64,
     harm: Harm,
     wanted: fn(Sort) -> bool,
@@ -119,10 +119,10 @@ fn draw(testbed: &mut Testbed, harm: Harm, wanted: fn(Sort) -> bool) -> Option<B
     let whole = testbed.cluster.running().len() == nodes && nodes >= NODES_MIN;
     let free = pick::free(testbed);
     let node = testbed.rng.choice(free).filter(|_| whole)?;
-    Some(Box::new(Damage { node, harm, wanted, claimed: false, refused: false, latent: None }))
+    Some(Box::new(Corruption { node, harm, wanted, claimed: false, refused: false, latent: None }))
 }
 
-impl Damage {
+impl Corruption {
     async fn run(&mut self, testbed: &mut Testbed) -> Result<Evidence, String> {
         healthy(testbed, self.node).await?;
         self.claim(testbed)?;
@@ -189,8 +189,10 @@ impl Damage {
     /// Starts another node in the place of one that refused.
     async fn replace(&mut self, testbed: &mut Testbed) -> Result<(), String> {
         // The new node joins first: see docs/guides/membership.md.
-        let short =
-            ask::await_leader(testbed, membership::LEADER).await?.ids("voter").contains(&self.node);
+        let short = requests::await_leader(testbed, membership::LEADER)
+            .await?
+            .ids("voter")
+            .contains(&self.node);
         node::kill(testbed, &[self.node]).await?;
         if short {
             membership::add(testbed).await?;
@@ -199,14 +201,14 @@ impl Damage {
     }
 }
 
-impl fmt::Display for Damage {
+impl fmt::Display for Corruption {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let harm = format!("{:?}", self.harm).to_lowercase();
         write!(f, "{harm}: a file of node {}", self.node)
     }
 }
 
-impl Fault for Damage {
+impl Fault for Corruption {
     fn install<'a>(&'a mut self, testbed: &'a mut Testbed) -> Task<'a, Evidence> {
         Box::pin(self.run(testbed))
     }
@@ -237,7 +239,7 @@ async fn healthy(testbed: &mut Testbed, id: u64) -> Result<(), String> {
             holds(node::runs(testbed, *id), || format!("node {id} has exited"))?;
             testbed.cluster.try_node_ready(*id).await?;
         }
-        let voters = ask::leader(testbed).await?.ids("voter");
+        let voters = requests::leader(testbed).await?.ids("voter");
         let whole = voters == nodes && voters.len() >= NODES_MIN && voters.contains(&id);
         holds(whole, || format!("the voters are {voters:?}, the nodes {nodes:?}"))
     })
@@ -257,7 +259,7 @@ async fn age(
     if copies.iter().all(|(_, file)| file.sort != Sort::Log) && testbed.rng.bool() {
         node::kill(testbed, &[id]).await?;
         node::start(testbed, &[id]).await?;
-        ask::await_ready(testbed, id, HEALTHY).await?;
+        requests::await_ready(testbed, id, HEALTHY).await?;
     }
     let deadline = Instant::now() + AGE;
     loop {

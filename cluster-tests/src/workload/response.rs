@@ -8,8 +8,8 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::UNEXPECTED;
-use crate::history::{Action, Answer, Ending, Micro, Outcome, Resolution};
-use crate::history::{Step, StepAnswer};
+use crate::history::{Action, Ending, Micro, Outcome, Resolution, Response};
+use crate::history::{Step, StepResponse};
 use crate::http::{Failure, Reply};
 use crate::model::ACCOUNTS;
 
@@ -44,7 +44,7 @@ fn of_reply(action: &Action, reply: &Reply) -> Outcome {
         }
         // A node that finds damage on its disk refuses, as it should, and ends.
         500 if code(reply).as_deref() == Some("corrupt") => unknown(shown(reply)),
-        _ => match answer(action, reply) {
+        _ => match response(action, reply) {
             Some(answer) => Outcome::Done { answer, revision: revision(reply) },
             None => unknown(format!("{UNEXPECTED}{}", shown(reply))),
         },
@@ -101,7 +101,7 @@ fn is_out_of_time(reply: &Reply) -> bool {
 }
 
 /// The answer of a call that reached the state; `None` if the reply is no answer to it.
-fn answer(action: &Action, reply: &Reply) -> Option<Answer> {
+fn response(action: &Action, reply: &Reply) -> Option<Response> {
     let denied = applied(reply) == Some("no");
     match (reply.status, action) {
         (200, _) if action.writes() && applied(reply) != Some("yes") => None,
@@ -111,12 +111,12 @@ fn answer(action: &Action, reply: &Reply) -> Option<Answer> {
         {
             Some(value(None, None, reply))
         }
-        (304, Action::Revisit { .. }) => Some(Answer::Unchanged),
+        (304, Action::Revisit { .. }) => Some(Response::Unchanged),
         (412, Action::Cas { .. } | Action::Create { .. } | Action::Remove { .. }) if denied => {
-            Some(Answer::Denied)
+            Some(Response::Denied)
         }
         (409, Action::Txn { .. }) if code(reply).as_deref() == Some("conflict") => {
-            Some(Answer::Denied).filter(|_| denied || !action.writes())
+            Some(Response::Denied).filter(|_| denied || !action.writes())
         }
         (
             409,
@@ -124,8 +124,8 @@ fn answer(action: &Action, reply: &Reply) -> Option<Answer> {
             | Action::Acquire { .. }
             | Action::Release { .. }
             | Action::Use { .. },
-        ) if denied && error(reply).is_none() => Some(Answer::Denied),
-        (500, Action::Pair { .. }) if denied && is_failure(action, reply) => Some(Answer::Failed),
+        ) if denied && error(reply).is_none() => Some(Response::Denied),
+        (500, Action::Pair { .. }) if denied && is_failure(action, reply) => Some(Response::Failed),
         _ => None,
     }
 }
@@ -148,24 +148,24 @@ fn is_failure(action: &Action, reply: &Reply) -> bool {
 }
 
 /// Reads the body of a success.
-fn done(action: &Action, reply: &Reply) -> Option<Answer> {
+fn done(action: &Action, reply: &Reply) -> Option<Response> {
     let text = reply.text();
-    let number = || text.trim_end().parse().ok().map(Answer::Number);
+    let number = || text.trim_end().parse().ok().map(Response::Number);
     match action {
         Action::Get { .. } | Action::Revisit { .. } | Action::GetAt { .. } => {
             Some(value(Some(text), Some(version(reply)?), reply))
         }
         Action::Repeat { .. } => {
             let replayed = reply.header("idempotency-replayed") == Some("true");
-            Some(Answer::Again { number: text.trim_end().parse().ok()?, replayed })
+            Some(Response::Again { number: text.trim_end().parse().ok()?, replayed })
         }
-        Action::Txn { steps } => results(steps, &reply.body).map(Answer::Results),
+        Action::Txn { steps } => results(steps, &reply.body).map(Response::Results),
         Action::Add { .. } | Action::Acquire { .. } => number(),
-        Action::List { .. } => rows(&reply.body).map(Answer::Rows),
-        Action::Append { steps } => lists(steps, &text).map(Answer::Lists),
+        Action::List { .. } => rows(&reply.body).map(Response::Rows),
+        Action::Append { steps } => lists(steps, &text).map(Response::Lists),
         Action::Balances => {
             let balances: Option<Vec<i64>> = text.lines().map(|line| line.parse().ok()).collect();
-            balances.filter(|b| b.len() as u64 == ACCOUNTS).map(Answer::Balances)
+            balances.filter(|b| b.len() as u64 == ACCOUNTS).map(Response::Balances)
         }
         Action::ReadPair { .. } => halves(&text),
         Action::Set { .. }
@@ -178,16 +178,16 @@ fn done(action: &Action, reply: &Reply) -> Option<Answer> {
         | Action::Release { .. }
         | Action::Use { .. }
         // Also for a script that should have failed: the checkers judge that it did not.
-        | Action::Pair { .. } => Some(Answer::Written),
+        | Action::Pair { .. } => Some(Response::Written),
     }
 }
 
 /// The value of a key, with the times in the answer.
-fn value(value: Option<String>, version: Option<u64>, reply: &Reply) -> Answer {
+fn value(value: Option<String>, version: Option<u64>, reply: &Reply) -> Response {
     let number = |name| reply.header(name).and_then(|text| text.parse().ok());
     match (number("x-kvdb-age-ms"), number("x-kvdb-expires-at")) {
-        (None, None) => Answer::Value { value, version },
-        (age_ms, expires_at) => Answer::Dated { value, version, age_ms, expires_at },
+        (None, None) => Response::Value { value, version },
+        (age_ms, expires_at) => Response::Dated { value, version, age_ms, expires_at },
     }
 }
 
@@ -198,7 +198,7 @@ struct TxnBody {
 }
 
 /// The answers of the steps. That of the row `op/ID`, which is no step of the action, is left out.
-fn results(steps: &[Step], body: &[u8]) -> Option<Vec<StepAnswer>> {
+fn results(steps: &[Step], body: &[u8]) -> Option<Vec<StepResponse>> {
     let results = serde_json::from_slice::<TxnBody>(body).ok()?.results;
     let row = usize::from(steps.iter().any(Step::writes));
     if results.len() != steps.len() + row {
@@ -207,22 +207,22 @@ fn results(steps: &[Step], body: &[u8]) -> Option<Vec<StepAnswer>> {
     steps.iter().zip(&results).map(|(step, result)| result_of(step, result)).collect()
 }
 
-fn result_of(step: &Step, result: &Value) -> Option<StepAnswer> {
+fn result_of(step: &Step, result: &Value) -> Option<StepResponse> {
     let version = || result.get("version").and_then(Value::as_u64);
     match step {
-        Step::Check { .. } => (result.get("ok")? == true).then_some(StepAnswer::Holds),
+        Step::Check { .. } => (result.get("ok")? == true).then_some(StepResponse::Holds),
         Step::Get { .. } => {
             let value = match result.get("value")? {
                 Value::Null => None,
                 value => Some(text(value)?),
             };
-            Some(StepAnswer::Value { value, version: version() })
+            Some(StepResponse::Value { value, version: version() })
         }
-        Step::Set { .. } => Some(StepAnswer::Set { version: version()? }),
-        Step::Delete { .. } => result.get("deleted")?.as_bool().map(StepAnswer::Deleted),
+        Step::Set { .. } => Some(StepResponse::Set { version: version()? }),
+        Step::Delete { .. } => result.get("deleted")?.as_bool().map(StepResponse::Deleted),
         Step::Incr { .. } => {
             let value = text(result.get("value")?)?.parse().ok()?;
-            Some(StepAnswer::Number { value, version: version()? })
+            Some(StepResponse::Number { value, version: version()? })
         }
     }
 }
@@ -252,10 +252,10 @@ fn lists(steps: &[Micro], text: &str) -> Option<Vec<Vec<u64>>> {
     (lists.len() == reads).then_some(lists)
 }
 
-fn halves(text: &str) -> Option<Answer> {
+fn halves(text: &str) -> Option<Response> {
     let half = |line: &str| Some(line.to_owned()).filter(|line| !line.is_empty());
     match text.lines().collect::<Vec<_>>()[..] {
-        [a, b] => Some(Answer::Halves(half(a), half(b))),
+        [a, b] => Some(Response::Halves(half(a), half(b))),
         _ => None,
     }
 }
@@ -305,7 +305,7 @@ mod tests {
         Action::Pair { pair: 1, value: "v".into(), ending }
     }
 
-    fn done_at(action: &Action, reply: &Reply) -> (Answer, Option<u64>) {
+    fn done_at(action: &Action, reply: &Reply) -> (Response, Option<u64>) {
         match of_reply(action, reply) {
             Outcome::Done { answer, revision } => (answer, revision),
             other => panic!("{action:?}, {reply}: {other:?}"),
@@ -324,22 +324,22 @@ mod tests {
     #[test]
     fn bodies_are_read() {
         let value = reply(200, &[("etag", "\"9\""), ("x-kvdb-revision", "12")], "v1");
-        let read = Answer::Value { value: Some("v1".into()), version: Some(9) };
+        let read = Response::Value { value: Some("v1".into()), version: Some(9) };
         assert_eq!(done_at(&get(), &value), (read, Some(12)));
-        assert_eq!(done_at(&set(), &yes("")), (Answer::Written, Some(12)));
+        assert_eq!(done_at(&set(), &yes("")), (Response::Written, Some(12)));
         let add = Action::Add { key: "k".into(), by: 1 };
-        assert_eq!(done_at(&add, &yes("7\n")).0, Answer::Number(7));
-        assert_eq!(done_at(&add, &yes("7")).0, Answer::Number(7));
+        assert_eq!(done_at(&add, &yes("7\n")).0, Response::Number(7));
+        assert_eq!(done_at(&add, &yes("7")).0, Response::Number(7));
         let list = Action::List { prefix: "p".into() };
         let rows = vec![("a".to_owned(), "v1".to_owned()), ("b".to_owned(), "7".to_owned())];
-        assert_eq!(done_at(&list, &yes(r#"[["a","v1"],["b",7]]"#)).0, Answer::Rows(rows));
+        assert_eq!(done_at(&list, &yes(r#"[["a","v1"],["b",7]]"#)).0, Response::Rows(rows));
         let steps = vec![Micro::Read(1), Micro::Append(1, 5), Micro::Read(2)];
         let lists = done_at(&Action::Append { steps }, &yes("1,2\n\n")).0;
-        assert_eq!(lists, Answer::Lists(vec![vec![1, 2], vec![]]));
+        assert_eq!(lists, Response::Lists(vec![vec![1, 2], vec![]]));
         let balances = done_at(&Action::Balances, &yes("1\n2\n3\n4\n5\n6\n7\n8\n")).0;
-        assert_eq!(balances, Answer::Balances((1..=8).collect()));
+        assert_eq!(balances, Response::Balances((1..=8).collect()));
         let halves = done_at(&Action::ReadPair { pair: 1 }, &yes("\nv3\n")).0;
-        assert_eq!(halves, Answer::Halves(None, Some("v3".into())));
+        assert_eq!(halves, Response::Halves(None, Some("v3".into())));
     }
 
     #[test]
@@ -347,14 +347,14 @@ mod tests {
         let at = |stale| Action::GetAt { key: "k".into(), stale, min_revision: Some(3) };
         let headers = [("etag", "\"9\""), ("x-kvdb-revision", "12"), ("x-kvdb-age-ms", "40")];
         let (version, age_ms, expires_at) = (Some(9), Some(40), None);
-        let read = Answer::Dated { value: Some("v1".into()), version, age_ms, expires_at };
+        let read = Response::Dated { value: Some("v1".into()), version, age_ms, expires_at };
         assert_eq!(done_at(&at(true), &reply(200, &headers, "v1")), (read, Some(12)));
         let dies = [("etag", "\"9\""), ("x-kvdb-expires-at", "1700000000000")];
         let (age_ms, expires_at) = (None, Some(1_700_000_000_000));
-        let read = Answer::Dated { value: Some("v1".into()), version, age_ms, expires_at };
+        let read = Response::Dated { value: Some("v1".into()), version, age_ms, expires_at };
         assert_eq!(done_at(&get(), &reply(200, &dies, "v1")).0, read);
         let missing = error_reply(404, "no", "key_not_found", "x");
-        let none = Answer::Value { value: None, version: None };
+        let none = Response::Value { value: None, version: None };
         assert_eq!(done_at(&at(false), &missing).0, none);
         let behind = error_reply(503, "no", "behind", "x");
         assert_eq!(word(&at(true), &behind), "refused");
@@ -369,11 +369,11 @@ mod tests {
         let create = Action::Create { key: "k".into(), value: "a".into() };
         let remove = Action::Remove { key: "k".into(), from: "a".into() };
         let same = reply(304, &[("etag", "\"9\""), ("x-kvdb-revision", "12")], "");
-        assert_eq!(done_at(&revisit, &same), (Answer::Unchanged, Some(12)));
+        assert_eq!(done_at(&revisit, &same), (Response::Unchanged, Some(12)));
         let failed = error_reply(412, "no", "precondition_failed", "x");
         for action in [&create, &remove] {
-            assert_eq!(done_at(action, &failed).0, Answer::Denied);
-            assert_eq!(done_at(action, &yes("")).0, Answer::Written);
+            assert_eq!(done_at(action, &failed).0, Response::Denied);
+            assert_eq!(done_at(action, &yes("")).0, Response::Written);
         }
         assert_eq!(word(&get(), &same), "unexpected");
     }
@@ -381,7 +381,7 @@ mod tests {
     #[test]
     fn repeats_say_whether_they_are() {
         let repeat = Action::Repeat { of: 3, key: "k".into(), by: 1 };
-        let again = |replayed| Answer::Again { number: 7, replayed };
+        let again = |replayed| Response::Again { number: 7, replayed };
         assert_eq!(done_at(&repeat, &yes("7\n")).0, again(false));
         let headers = [("idempotency-replayed", "true"), ("x-kvdb-revision", "12")];
         assert_eq!(done_at(&repeat, &reply(200, &headers, "7")), (again(true), Some(12)));
@@ -400,40 +400,40 @@ mod tests {
             {"value":8,"version":12},{"version":12}]}"#;
         let (value, version) = (Some("7".to_owned()), Some(3));
         let results = vec![
-            StepAnswer::Holds,
-            StepAnswer::Value { value, version },
-            StepAnswer::Number { value: 8, version: 12 },
+            StepResponse::Holds,
+            StepResponse::Value { value, version },
+            StepResponse::Number { value: 8, version: 12 },
         ];
-        assert_eq!(done_at(&txn, &yes(body)), (Answer::Results(results), Some(12)));
+        assert_eq!(done_at(&txn, &yes(body)), (Response::Results(results), Some(12)));
         let steps = vec![get, Step::Delete { key: key() }];
         let body = r#"{"results":[{"value":null},{"deleted":false},{"version":12}]}"#;
-        let none = StepAnswer::Value { value: None, version: None };
-        let results = vec![none, StepAnswer::Deleted(false)];
+        let none = StepResponse::Value { value: None, version: None };
+        let results = vec![none, StepResponse::Deleted(false)];
         let delete = Action::Txn { steps };
-        assert_eq!(done_at(&delete, &yes(body)).0, Answer::Results(results));
+        assert_eq!(done_at(&delete, &yes(body)).0, Response::Results(results));
         assert_eq!(word(&delete, &yes(r#"{"results":[{"value":null}]}"#)), "unexpected");
         let failed = error_reply(409, "no", "conflict", "x");
-        assert_eq!(done_at(&txn, &failed).0, Answer::Denied);
+        assert_eq!(done_at(&txn, &failed).0, Response::Denied);
         assert_eq!(word(&txn, &error_reply(409, "unknown", "conflict", "x")), "unexpected");
     }
 
     #[test]
     fn the_state_may_deny() {
         let missing = error_reply(404, "no", "key_not_found", "x");
-        let none = Answer::Value { value: None, version: None };
+        let none = Response::Value { value: None, version: None };
         assert_eq!(done_at(&get(), &missing).0, none);
         let failed = error_reply(412, "no", "precondition_failed", "x");
-        assert_eq!(done_at(&cas(), &failed).0, Answer::Denied);
+        assert_eq!(done_at(&cas(), &failed).0, Response::Denied);
         let no = |status, body| reply(status, &[("x-kvdb-applied", "no")], body);
-        assert_eq!(done_at(&transfer(), &no(409, "")).0, Answer::Denied);
-        assert_eq!(done_at(&pair(Ending::Exit), &no(500, "")).0, Answer::Failed);
-        assert_eq!(done_at(&pair(Ending::Abort), &no(500, "as meant")).0, Answer::Failed);
+        assert_eq!(done_at(&transfer(), &no(409, "")).0, Response::Denied);
+        assert_eq!(done_at(&pair(Ending::Exit), &no(500, "")).0, Response::Failed);
+        assert_eq!(done_at(&pair(Ending::Abort), &no(500, "as meant")).0, Response::Failed);
         let error = error_reply(500, "no", "script_error", "script `pair` line 5: as meant");
-        assert_eq!(done_at(&pair(Ending::Error), &error).0, Answer::Failed);
+        assert_eq!(done_at(&pair(Ending::Error), &error).0, Response::Failed);
         let limit = error_reply(500, "no", "script_limit", "fuel");
-        assert_eq!(done_at(&pair(Ending::Fuel), &limit).0, Answer::Failed);
+        assert_eq!(done_at(&pair(Ending::Fuel), &limit).0, Response::Failed);
         // A script that was to fail and says that it did not is recorded so.
-        assert_eq!(done_at(&pair(Ending::Exit), &yes("")).0, Answer::Written);
+        assert_eq!(done_at(&pair(Ending::Exit), &yes("")).0, Response::Written);
     }
 
     #[test]

@@ -55,14 +55,14 @@ pub(super) async fn watch(testbed: &mut Testbed, id: u64, log_before: u64) -> Ou
     };
     let log = log_since(testbed.cluster.process(id).log(), log_before);
     if let Err(why) = read {
-        return Outcome::Refused(refusal(testbed, id, &why, &log));
+        return Outcome::Refused(rejection(testbed, id, &why, &log));
     }
     let mended = log.lines().find(|line| MENDED.iter().any(|words| line.contains(words)));
     mended.map_or(Outcome::Harmless, |line| Outcome::Repaired(without_time(line)))
 }
 
 /// The words by which it refused. A crash is a refusal too, but not an intended one.
-fn refusal(testbed: &mut Testbed, id: u64, why: &str, log: &str) -> String {
+fn rejection(testbed: &mut Testbed, id: u64, why: &str, log: &str) -> String {
     let exit = testbed.cluster.process(id).exit_status();
     let said = reason(log);
     let in_order = exit.is_some_and(|exit| exit.code() == Some(1)) && !log.contains("panicked at");
