@@ -20,7 +20,7 @@ const ELSEWHERE: [&str; 10] = [
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_node_answers_as_the_contract_says() {
+async fn every_node_responds_as_the_contract_says_solo() {
     let scenario = Scenario::begin("edge");
     scenario.phase("start three nodes");
     // With the default fuel, an endless script gets 503 on a busy machine before it reaches its limit.

@@ -21,12 +21,12 @@ use crate::released::{Release, earlier, latest};
 const STRICT: u64 = 6;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rolling_upgrade_from_the_latest_release_timed() {
+async fn rolling_upgrade_from_the_latest_release_sized_timed() {
     rolling_upgrade(latest()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rolling_upgrades_from_earlier_releases() {
+async fn rolling_upgrades_from_earlier_sized_timed_releases() {
     for old in earlier() {
         rolling_upgrade(old).await;
     }

@@ -37,8 +37,8 @@ const CAUSED: [&str; 15] = [
     "{line}",
 ];
 
-/// Logs a line that looks as it does in the source, and takes some milliseconds.
-const SCRIPT: &str = "for i = 1, 3e6 do end kvdb.log('{line}')";
+/// Logs a line that looks as it does in the source.
+const SCRIPT: &str = "kvdb.log('{line}')";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn log_lines_and_metrics_keep_their_names() {
@@ -52,10 +52,9 @@ async fn log_lines_and_metrics_keep_their_names() {
         modules.iter().fold("off".to_owned(), |filter, module| format!("{filter},{module}=info"));
 
     scenario.phase("start three nodes");
-    let launch = Launch::of(3).flag("--log", filter).flag("--script-slow-ms", 1).keep_entries(1);
+    let launch = Launch::of(3).flag("--log", filter).flag("--script-slow-ms", 0).keep_entries(1);
     let launch = launch.flag("--backup-to", scenario.dir().join("backup").display());
-    // The slow script must finish on a busy machine too.
-    let mut cluster = launch.flag("--script-time-ms", 8000).start(&scenario).await;
+    let mut cluster = launch.start(&scenario).await;
     let leader = cluster.leader().await;
     cause_requests(&mut cluster, leader).await;
 
