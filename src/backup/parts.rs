@@ -77,6 +77,7 @@ pub enum Origin {
     /// The node has purged the next entries.
     Gap,
     /// It has no usable base.
+    #[serde(rename = "damage")]
     Corruption,
     /// It has another key, or none.
     NewKey,
@@ -223,6 +224,14 @@ pub(super) fn unpack<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn origins_keep_their_stored_names() {
+        let origins = [Origin::Fork, Origin::Gap, Origin::Corruption, Origin::NewKey];
+        let stored = r#"["fork","gap","damage","new_key"]"#;
+        assert_eq!(serde_json::to_string(&origins).unwrap(), stored);
+        assert_eq!(serde_json::from_str::<[Origin; 4]>(stored).unwrap(), origins);
+    }
 
     /// Backups are read by every later version: if this fails, the format needs a new number.
     #[test]

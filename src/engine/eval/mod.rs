@@ -11,7 +11,7 @@
 //! | [`script`], [`mod@prepare`] | a script call: find the script and its permissions, run it, and record the result |
 //! | [`retry`] | idempotency keys: replay a recorded response, or record a new one |
 //! | [`operation`], [`directory`] | writes without a script; the creation and deletion of buckets |
-//! | [`maintenance`], [`jobs`], [`backfill`], [`moves`] | the steps that the leader takes by itself |
+//! | [`maintenance`], [`jobs`], [`index`], [`moves`] | the steps that the leader takes by itself |
 //! | [`agenda`] | the tasks that a command gives new work |
 //! | [`space`] | the commands that may be proposed while the disks are nearly full |
 //! | [`diagnostics`] | the cost, the log and the failures of each script, for its author |

@@ -38,7 +38,7 @@
 //! | [`election`] | notices a dead leader before the election timeout; openraft does all other elections |
 //! | [`state_machine`] | applies committed entries; takes and installs snapshots |
 //! | [`applied`] | the position up to which the state is applied, stored in the state |
-//! | [`marks`] | log positions at which all members compare their state |
+//! | [`scrub_markers`] | log positions at which all members compare their state |
 //! | [`replacement`] | replaces the state of a damaged member |
 //! | [`compaction`] | decides when to take a snapshot, and how much of the log to keep |
 //! | [`feed`] | passes applied commands on to watches and live queries |

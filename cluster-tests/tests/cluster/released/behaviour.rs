@@ -1,4 +1,4 @@
-//! The scripts and commands of 0.1 against today's binary. `edge.rs` runs the HTTP sessions of all releases, and
+//! The scripts and commands of 0.1 against today's binary. `http_contract.rs` runs the HTTP sessions of all releases, and
 //! `commands.rs` the commands of later ones.
 
 use cluster_tests::contract::{examples, hosted, read_texts};

@@ -6,7 +6,7 @@
 //! ```text
 //! run SCRIPT [body=] [HEADER=VALUE…] [signed=KEY]   calls a script; `signed` adds an HMAC of x-timestamp and the body
 //! resume [BODY]             does the work that the last suspended call waits for, and runs it again
-//! set | incr | delete | put-script …                the operations of `kv/tests.rs`
+//! set | incr | delete | put-script …                the operations of `core/kv/golden/`
 //! create NAME | drop | policy max_keys=N | secret-key KEY | bind HOST | cluster-token NAME | revoke ID
 //! job ID | settle ID STATUS | cancel ID | index NAME JSON | build | migration SCRIPT PREFIX | migrate SCRIPT
 //! tick | sweep ROWS | version N | restore | wait MS

@@ -75,10 +75,14 @@ pub(super) fn kvdb(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     records::register(lua, host, &json, &array_mt, &info_mt)?;
     json.set_readonly(true);
     key_parts::register(lua, host, &kvdb, &info_mt)?;
-    app::register(lua, host, &kvdb, &array_mt)?;
+    app::serve::register(lua, host, &kvdb, &array_mt)?;
     kvdb.raw_set("live", function(lua, host, live::live)?)?;
+    kvdb.raw_set("cookie", function(lua, host, app::cookies::set)?)?;
+    app::password::register(lua, host, &kvdb)?;
     index::register(lua, host, &kvdb, &array_mt)?;
     jobs::register(lua, host, &kvdb, &array_mt)?;
+    app::signatures::register(lua, host, &kvdb, &array_mt)?;
+    app::form::register(lua, host, &kvdb, &array_mt)?;
 
     let req_mt = request::metatable(lua, host, &json, headers_mt.clone())?;
     let var_mt = request::vars_metatable(lua, host)?;

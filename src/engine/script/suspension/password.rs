@@ -88,10 +88,7 @@ impl PasswordInput {
         &self,
         results: &'r [PasswordResult],
     ) -> Option<Option<&'r str>> {
-        let is_same = |other: &PasswordInput| match (self, other) {
-            _ => self == other,
-        };
-        results.iter().find(|result| is_same(&result.input)).map(|result| result.hash.as_deref())
+        results.iter().find(|result| result.input == *self).map(|result| result.hash.as_deref())
     }
 }
 

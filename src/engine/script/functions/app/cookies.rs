@@ -17,7 +17,7 @@ const PREFIX: &str = "__Host-";
 const BYTES_MAX: usize = 4096;
 
 /// `kvdb.cookie(name, value, options)`.
-pub(super) fn set(
+pub(in crate::script::functions) fn set(
     host: &Host,
     lua: &Lua,
     (name, value, options): (Value, Value, Value),

@@ -15,7 +15,7 @@ use crate::script::luau::binding::function;
 type Item = fn(&Lua, &Field) -> mlua::Result<Option<Value>>;
 
 /// Adds the functions to `kvdb`.
-pub(super) fn register(
+pub(in crate::script::functions) fn register(
     lua: &Lua,
     host: &Rc<Host>,
     kvdb: &Table,

@@ -26,7 +26,11 @@ const HASHES_MAX: usize = 4;
 const PASSWORD_BYTES_MAX: usize = 64 << 10;
 
 /// Adds the functions to `kvdb`.
-pub(super) fn register(lua: &Lua, host: &Rc<Host>, kvdb: &Table) -> mlua::Result<()> {
+pub(in crate::script::functions) fn register(
+    lua: &Lua,
+    host: &Rc<Host>,
+    kvdb: &Table,
+) -> mlua::Result<()> {
     let password = lua.create_table()?;
     password.raw_set("hash", function(lua, host, hash)?)?;
     password.raw_set("verify", function(lua, host, verify)?)?;

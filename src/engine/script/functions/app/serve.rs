@@ -25,7 +25,7 @@ use crate::script::value::{pushed, type_name};
 const ROUTE_BYTES_MAX: usize = 1024;
 
 /// Adds the functions to `kvdb`.
-pub(super) fn register(
+pub(in crate::script::functions) fn register(
     lua: &Lua,
     host: &Rc<Host>,
     kvdb: &Table,

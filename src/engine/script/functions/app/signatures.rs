@@ -23,7 +23,7 @@ const LEEWAY_DEFAULT: u32 = 60;
 const ALGORITHMS: &str = "\"HS256\", \"RS256\", \"ES256\" or \"EdDSA\"";
 
 /// Adds the functions to `kvdb`.
-pub(super) fn register(
+pub(in crate::script::functions) fn register(
     lua: &Lua,
     host: &Rc<Host>,
     kvdb: &Table,

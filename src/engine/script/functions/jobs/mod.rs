@@ -42,10 +42,6 @@ pub(super) fn register(
     array_mt: &Table,
 ) -> mlua::Result<()> {
     let mark = array_mt.clone();
-    let fetch = function(lua, host, move |host, lua, args| fetch::fetch(host, lua, &mark, args))?;
-    kvdb.raw_set("fetch", fetch)?;
-    kvdb.raw_set("presign", function(lua, host, presign::presign)?)?;
-    let mark = array_mt.clone();
     let schedule = move |host: &Host, lua: &Lua, args| {
         Call { host, lua, array_mt: &mark, function: "schedule" }.schedule(args)
     };
@@ -59,7 +55,11 @@ pub(super) fn register(
     let cancel = move |host: &Host, lua: &Lua, id| {
         Call { host, lua, array_mt: &mark, function: "cancel" }.cancel(&id)
     };
-    kvdb.raw_set("cancel", function(lua, host, cancel)?)
+    kvdb.raw_set("cancel", function(lua, host, cancel)?)?;
+    let mark = array_mt.clone();
+    let fetch = function(lua, host, move |host, lua, args| fetch::fetch(host, lua, &mark, args))?;
+    kvdb.raw_set("fetch", fetch)?;
+    kvdb.raw_set("presign", function(lua, host, presign::presign)?)
 }
 
 impl Call<'_> {
