@@ -38,7 +38,8 @@ impl Iterator for Parser {
 
     fn next(&mut self) -> Option<Event> {
         let end = memchr::memmem::find(&self.0, b"\n\n")?;
-        let bytes: Vec<_> = self.0.drain(..end + 2).collect();
+        let rest = self.0.split_off(end + 2);
+        let bytes = std::mem::replace(&mut self.0, rest);
         Some(Event(String::from_utf8_lossy(&bytes).into_owned()))
     }
 }

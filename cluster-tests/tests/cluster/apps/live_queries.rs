@@ -281,8 +281,9 @@ async fn other_requests_get_one_response_and_streams_are_limited() {
     assert!(events("GET /note").expect(503).await.text().contains("--bucket-watches-max"));
 }
 
+/// The writes must end before the node disconnects the client that does not read.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_does_not_read_skips_versions_and_delays_nobody() {
+async fn a_client_that_does_not_read_skips_versions_and_delays_nobody_timed() {
     let shop = Shop::with_live_app("live-slow-client", Launch::of(1)).await;
     let (mut slow, mut fast) =
         (shop.follow("/note", &[], "none").await, shop.follow("/note", &[], "none").await);

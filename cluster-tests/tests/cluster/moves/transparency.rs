@@ -183,8 +183,9 @@ fn outline(report: &Report) -> Vec<(usize, u16, BTreeSet<&str>)> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_forwarding_source_responds_as_the_contract_says_solo_nightly() {
     let scenario = Scenario::begin("forward-contract");
-    let old = Side::start(&scenario, "old", Launch::of(3)).await;
-    let new = Side::start(&scenario, "new", Launch::of(3)).await;
+    let launch = || Launch::of(3).flag("--script-fuel", 1_000_000);
+    let old = Side::start(&scenario, "old", launch()).await;
+    let new = Side::start(&scenario, "new", launch()).await;
     let (folders, mut failures) = (crate::released::folders("edge"), Vec::new());
     for (name, text) in folders.iter().flat_map(|folder| read_texts(folder, "session")) {
         let session = Session::parse(&text).unwrap();
