@@ -264,7 +264,17 @@ fn masked(text: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_parameter_is_honoured_rejected_or_harmless_on_every_endpoint() {
+async fn own_parameters_are_honoured_and_some_others_rejected_or_harmless() {
+    cross(8).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_parameter_is_honoured_rejected_or_harmless_on_every_endpoint_nightly() {
+    cross(1).await;
+}
+
+/// Sends each endpoint its own parameters, and one in `every` of the others.
+async fn cross(every: usize) {
     let edge =
         HttpLayer::start(Options { admin_key: "s".parse().ok(), ..Options::default() }).await;
     let mut fixture = Fixture {
@@ -302,11 +312,16 @@ async fn every_parameter_is_honoured_rejected_or_harmless_on_every_endpoint() {
                 // That is another row, or this one.
                 continue;
             }
+            let is_own = endpoint.all_parameters().any(|own| own.name == name);
+            cases += 1;
+            if !is_own && cases % every != 0 {
+                continue;
+            }
             let (seen, ignored) =
                 fixture.observe(endpoint, &format!("{name}={}", probe(endpoint.id, name))).await;
             let is_rejected = seen.status == 400 && seen.bucket == untouched;
             let is_ignored = seen == plain && (ignored == name || seen.status >= 400);
-            let is_right = if endpoint.all_parameters().any(|own| own.name == name) {
+            let is_right = if is_own {
                 seen != plain || NO_EFFECT_HERE.contains(&(endpoint.id, name))
             } else if endpoint.others == Others::Passed {
                 seen.body.contains(name) || (name == "dry_run" && is_rejected)
@@ -318,7 +333,6 @@ async fn every_parameter_is_honoured_rejected_or_harmless_on_every_endpoint() {
                     || (is_ignored && is_harmless(endpoint.id, name))
                     || (name, endpoint.id) == ("metrics", "scriptFailures")
             };
-            cases += 1;
             if !is_right {
                 wrong.push(format!("{} with `{name}`: {} {}", endpoint.id, seen.status, seen.body));
             }

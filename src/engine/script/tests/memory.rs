@@ -189,9 +189,18 @@ fn closing_a_coroutine_returns_its_error() {
     assert_eq!(world().prints(source), "falseno\ntrue1\nbad argument\nfalsefalse\n");
 }
 
-/// Each argument takes one of mlua's reference slots, so some call finds none left for its own use.
 #[test]
 fn host_functions_survive_running_out_of_references() {
+    run_out_of_references(1 << 16);
+}
+
+#[test]
+fn host_functions_survive_running_out_of_references_at_many_limits_nightly() {
+    run_out_of_references(1 << 13);
+}
+
+/// Each argument takes one of mlua's reference slots, so some call finds none left for its own use.
+fn run_out_of_references(step_bytes: usize) {
     for call in ["print(unpack(args))", "kvdb.log(unpack(args))"] {
         let source = format!(
             "local _, info = kvdb.get('k') local args = table.create(2000)
@@ -199,7 +208,7 @@ fn host_functions_survive_running_out_of_references() {
              for i = 1, 2000 do args[i] = info if i > 1000 then {call} end end"
         );
         let needed = limited_to(1 << 30).run(&source).cost.memory_bytes;
-        let limits = (0..needed).step_by(8192);
+        let limits = (0..needed).step_by(step_bytes);
         let outcomes = limits.map(|bytes| limited_to(bytes + 1).run(&source));
         let failed: Vec<_> = outcomes.filter(|outcome| outcome.result.is_err()).collect();
         assert!(!failed.is_empty() && failed.iter().all(is_memory_limit), "{failed:?}");
