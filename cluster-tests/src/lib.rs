@@ -24,6 +24,7 @@ pub mod scenario;
 pub mod sse;
 pub mod status;
 pub mod tls;
+pub mod tools;
 pub mod wait;
 
 // Calls and answers written as text files, and run.
@@ -31,11 +32,10 @@ pub mod contract;
 pub mod session;
 pub mod transcript;
 
-// Tools and services of others.
+// Services of others.
 pub mod faulty_s3;
 pub mod object_store;
 pub mod receiver;
-pub mod tools;
 
 // Clients that keep account of what they were told.
 pub mod connections;

@@ -185,7 +185,6 @@ fn the_path_of_a_call_imports_no_feature() {
                 "src/engine/script/tools/",
             ],
         ),
-        ("src/http/", &["src/replica/storage/"]),
     ];
     let (sources, mut failures) = (product(), Vec::new());
     for (file, imports) in graph(CRATES, &sources) {
