@@ -307,7 +307,7 @@ async fn existing_values_change_only_on_request() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_load_survives_its_own_kill_and_that_of_the_leader_sized() {
+async fn a_load_survives_its_own_kill_and_that_of_the_leader_sized_timed() {
     let mut shop = Shop::start("load-kills", Launch::of(3)).await;
     let expected: BTreeMap<_, _> =
         (0..sized(20_000, 60_000)).map(|n| (format!("{n:05}"), format!("value {n}"))).collect();

@@ -45,7 +45,7 @@ fn send_all(call: &Call, count: usize) -> JoinSet<Reply> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_password_call_commits_once_and_judges_each_hash_solo() {
+async fn a_password_call_commits_once_and_judges_each_hash_timed() {
     let shop = Shop::start("app-passwords", Launch::of(3)).await;
     shop.push_main(LOGIN).await;
     let before = shop.revision().await;

@@ -23,7 +23,7 @@ fn order(identity: &str, work: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_recorded_response_goes_only_to_its_caller_sized_solo() {
+async fn a_recorded_response_goes_only_to_its_caller_sized_timed() {
     let shop = Shop::start("two-users-records", Launch::of(3)).await;
     shop.bind().await;
     // A call that hashes a password runs twice, and takes another path to its record.

@@ -29,7 +29,7 @@ impl Shop {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_key_is_migrated_once_although_the_leader_dies_sized() {
+async fn each_key_is_migrated_once_although_the_leader_dies_sized_timed() {
     let mut shop = Shop::start("migrate-failover", Launch::of(3)).await;
     let count = sized(4000, 20_000);
     shop.write_orders(count).await;

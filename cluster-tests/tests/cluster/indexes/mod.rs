@@ -36,7 +36,7 @@ fn sorted_orders(count: u64) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_build_survives_its_leader_and_a_snapshot_and_matches_the_records_sized() {
+async fn a_build_survives_its_leader_and_a_snapshot_and_matches_the_records_sized_timed() {
     let count = sized(9000, 30_000);
     let mut shop =
         Shop::start("index-build", Launch::of(3).snapshot_entries(15).keep_entries(5)).await;
