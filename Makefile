@@ -1,4 +1,4 @@
-# The daily targets. The others are in .ci/make/, and `make help` lists them all. CI runs the same targets (.ci/run).
+# The daily targets. The others are in .ci/make/, and `make help` lists the main ones. CI runs the same targets (.ci/run).
 
 include .ci/make/variables.mk
 

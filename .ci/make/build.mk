@@ -54,6 +54,6 @@ package: setup setup-release setup-package package-clients ## Make a Debian pack
 
 # Needs no Rust build.
 .PHONY: package-clients
-package-clients: setup-client-package
+package-clients: setup-client-package ## Make only the packages of the clients
 	@PATH=$(KVDB_TOOLS)/package/bin:$(KVDB_TOOLS)/package/node_modules/.bin:$$PATH \
 		deploy/package/clients.sh '$(PACKAGES_DIR)'

@@ -68,7 +68,7 @@ docs: setup
 
 # An `async fn` is compiled where it is awaited, and development builds do not optimize the crate `kvdb`.
 .PHONY: symbols
-symbols: binary
+symbols: binary ## Check that the crate of the command line compiles none of the server
 	@library=$$(cargo build $(WORKSPACE) --bin kvdb --message-format json | grep -o '[^"]*/libkvdb-[0-9a-f]*\.rlib'); \
 		nm --demangle --defined-only "$$library" 2>/dev/null | awk '/ [Tt] <?(openraft|kvdb_node::executor|kvdb_http)::/ { found++ } \
 		END { if (!NR || found > 50) { print found " functions of the server are compiled in `kvdb`: box their future"; exit 1 } }'
@@ -99,7 +99,7 @@ setup-all-released: binary
 	@.ci/setup/released.sh tests $(RELEASES)
 
 .PHONY: smoke
-smoke: $(RUN_BUILD)
+smoke: $(RUN_BUILD) ## Start three nodes, check the examples and a failover, and stop them
 	@KVDB_BIN=$(RUN_BIN) $(CLUSTER) smoke
 
 .PHONY: package-test

@@ -171,7 +171,7 @@ async fn serve_within<A, F>(
     let mut in_reserve = VecDeque::new();
     // Connections begin to end when this is dropped.
     let open = watch::Sender::new(());
-    let upkeep = tokio::spawn(metrics::maintain());
+    let maintenance = tokio::spawn(metrics::maintain());
     let mut admit = |(stream, peer)| {
         let (builder, tls, answer) = (builder.clone(), tls.clone(), answer.clone());
         let full = match slots.open() {
@@ -215,7 +215,7 @@ async fn serve_within<A, F>(
             "connections were cut that did not end"
         );
     }
-    upkeep.abort();
+    maintenance.abort();
 }
 
 /// Returns true for a request that is served even on a connection beyond the limit.
