@@ -12,7 +12,7 @@ quick-test: setup-nextest setup-tests
 
 .PHONY: build-tests
 build-tests: build setup-nextest
-	@compgen -G '$(CARGO_TARGET_DIR)/$(PROFILE)/deps/cluster-*' >/dev/null || echo 'building the tests once: about 3 minutes on 2 cores' >&2
+	@compgen -G '$(CARGO_TARGET_DIR)/$(PROFILE)/deps/cluster-*' >/dev/null || echo 'building the tests once: about 6 minutes on 2 cores' >&2
 	@cargo nextest run --locked --workspace --cargo-profile $(PROFILE) $(UNOPTIMIZED) --tests --no-run
 
 .PHONY: check-full
