@@ -21,7 +21,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 /// A peer's connection waits this long for a refresh before it takes the old addresses.
 const REFRESH_WAIT: Duration = Duration::from_millis(50);
 /// The same for a request, as RFC 8767 suggests, and the age up to which it uses old addresses.
-const REQUEST_WAIT: Duration = Duration::from_millis(1800);
+pub const REQUEST_WAIT: Duration = Duration::from_millis(1800);
 const REQUEST_AGE_MAX: Duration = Duration::from_secs(60);
 /// A caller without old addresses waits this long. The system's resolver tries another server after 5 s.
 const LOOKUP_WAIT: Duration = Duration::from_secs(30);
@@ -47,6 +47,8 @@ struct Name {
     /// The last good addresses, and the time of their lookup.
     good: Option<(Vec<IpAddr>, Instant)>,
     error: Option<String>,
+    /// True from an answer that the name has no address until the next good lookup.
+    is_deleted: bool,
     /// The start of the newest lookup.
     begun: Option<Instant>,
     is_running: bool,
@@ -93,9 +95,8 @@ impl Names {
             return Ok(vec![SocketAddr::new(address, port)]);
         }
         let usable = |name: &Name| {
-            let is_gone = name.error.as_deref().is_some_and(is_no_such_name);
             name.good.clone().filter(|(_, at)| {
-                !self.is_for_requests || (at.elapsed() <= REQUEST_AGE_MAX && !is_gone)
+                !self.is_for_requests || (at.elapsed() <= REQUEST_AGE_MAX && !name.is_deleted)
             })
         };
         let mut name = self.refresh(host);
@@ -134,10 +135,13 @@ impl Names {
         self.known.lock().get(host).is_some_and(|name| name.borrow().good.is_some())
     }
 
-    /// The last good addresses of a host, however old they are.
-    pub fn last_good(&self, host: &str) -> Vec<IpAddr> {
-        let good = self.known.lock().get(host).and_then(|name| name.borrow().good.clone());
-        good.map(|(addresses, _)| addresses).unwrap_or_default()
+    /// Waits for a whole lookup. Returns the last good addresses, however old they are, and true if they are of that lookup.
+    pub async fn look_up(&self, host: &str) -> (Vec<IpAddr>, bool) {
+        let mut name = self.refresh(host);
+        let begun = name.borrow().begun;
+        _ = name.wait_for(|name| !name.is_running || name.begun != begun).await;
+        let name = name.borrow();
+        (name.good.clone().map(|(found, _)| found).unwrap_or_default(), name.error.is_none())
     }
 
     /// Returns the first name in recent use whose last lookup has failed, with the error.
@@ -195,6 +199,8 @@ impl Name {
             Ok(addresses) => (self.good, self.error) = (Some((addresses, Instant::now())), None),
             Err(error) => self.error = Some(error.to_string()),
         }
+        self.is_deleted =
+            self.error.as_deref().is_some_and(|error| self.is_deleted || is_no_such_name(error));
     }
 }
 
@@ -270,12 +276,13 @@ mod tests {
             (5, Some(&[3])),
             (1, Some(&[4])),
             (0, Some(&[])),
+            (0, None),
             (0, Some(&[5])),
             (0, None),
             (0, None),
         ];
         let (names, mut found) = (Names { is_for_requests: true, ..names(lookups) }, Vec::new());
-        for pause in [0, 0, 0, 9, 0, 0, 0, 61] {
+        for pause in [0, 0, 0, 9, 0, 0, 0, 0, 61] {
             sleep(pause * SECOND).await;
             found.push(
                 names
@@ -287,8 +294,7 @@ mod tests {
         }
         assert_eq!(
             found.into_iter().map(Option::unwrap_or_default).collect::<Vec<_>>(),
-            ["1", "2", "2", "4", "", "5", "5", ""]
+            ["1", "2", "2", "4", "", "", "5", "5", ""]
         );
-        assert_eq!(names.last_good("host"), [IpAddr::from([192, 0, 2, 5])]);
     }
 }

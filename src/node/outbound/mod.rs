@@ -46,7 +46,7 @@ const HEADERS_MAX: usize = 1024;
 const LOOKUPS_MAX: usize = 128;
 const NAME_LOOKUPS_MAX: usize = 2;
 
-/// The operating system's resolver.
+/// The operating system's resolver, with limits, because tenants choose the names.
 pub fn system_resolver() -> Resolver {
     limited_resolver(|host| Ok((host, 0).to_socket_addrs()?.map(|address| address.ip()).collect()))
 }
@@ -121,12 +121,14 @@ impl Guard {
         self.allowed.check(address).map(|()| address)
     }
 
+    /// A member may have a new address, so this waits even for a slow lookup.
     async fn member_addresses(&self, host: &str) -> Vec<IpAddr> {
-        let old = self.names.last_good(host);
-        match self.names.resolve(host, 0).await {
-            Ok(found) => found.iter().map(SocketAddr::ip).collect(),
-            Err(_) => [old, vec![[127, 0, 0, 1].into()]].concat(),
+        if let Some(address) = literal(host) {
+            return vec![address];
         }
+        let (mut addresses, is_current) = self.names.look_up(host).await;
+        addresses.extend((!is_current).then_some(IpAddr::from([127, 0, 0, 1])));
+        addresses
     }
 }
 

@@ -87,6 +87,7 @@ impl tower::Service<Name> for Hosts {
 struct Target {
     url: String,
     client: Client,
+    hosts: Hosts,
     /// Requests go to the node whose last failure is the oldest.
     failed_at: Mutex<Option<Instant>>,
     /// The end of the last probe, and true if the node has responded. All open requests share it.
@@ -127,6 +128,7 @@ impl Relay {
             Arc::new(Target {
                 url: url.to_owned(),
                 client: client.clone(),
+                hosts: self.hosts.clone(),
                 failed_at: None.into(),
                 probed: None.into(),
             })
@@ -217,7 +219,13 @@ impl Target {
         let request = Request::head(format!("{}/livez", self.url)).body(Body::empty());
         let mut request = request.map_err(|error| error.to_string())?;
         *request.headers_mut() = headers;
-        match timeout(PROBE_TIME_MAX, self.client.request(request)).await.ok().transpose() {
+        let mut sending = self.client.request(request);
+        let mut sent = timeout(PROBE_TIME_MAX, &mut sending).await;
+        // A new connection may have spent most of that time waiting for a lookup.
+        if sent.is_err() && self.hosts.0.is_slow() {
+            sent = timeout(dns::REQUEST_WAIT, sending).await;
+        }
+        match sent.ok().transpose() {
             Err(error) if is_timeout(&error) => Ok(None),
             result => result.map_err(|error| cause(&error)),
         }
@@ -308,4 +316,33 @@ fn is_timeout(error: &AnyError) -> bool {
 
 fn cause(error: &AnyError) -> String {
     causes(error).last().unwrap_or(error).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_wait_for_a_lookup_is_not_a_nodes_silence_timed() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://node.test:{}", listener.local_addr().unwrap().port());
+        tokio::spawn(async move {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
+            sleep(Duration::from_secs(1)).await;
+            stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
+        });
+        let has_answered = AtomicBool::new(false);
+        let resolver = move |_| match has_answered.swap(true, Ordering::Relaxed) {
+            false => std::future::ready(Ok(vec![[127, 0, 0, 1].into()])).boxed(),
+            true => std::future::pending().boxed(),
+        };
+        let hosts = Hosts(Arc::new(Names::for_requests(Arc::new(resolver))));
+        let relay = Relay { hosts, ..Relay::default() };
+        assert_eq!(relay.probe(&url, HeaderMap::new()).await.map(drop), Ok(()));
+    }
 }

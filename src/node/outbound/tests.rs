@@ -238,3 +238,17 @@ async fn a_bucket_at_its_share_of_connections_does_not_delay_another() {
     };
     assert_eq!(attempt_by(send, "", &format!("http://127.0.0.1:{port}"), &[]).await.status, 204);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_guard_knows_a_members_new_address_however_slow_its_lookup_is() {
+    let lookups = Mutex::new([(0, Some(1)), (9, Some(2)), (9, None)].into_iter());
+    let resolver: Resolver = Arc::new(move |_| {
+        let (seconds, last) = lookups.lock().next().unwrap();
+        let found = last.map(|last| vec![[192, 0, 2, last].into()]).ok_or(io::Error::other("down"));
+        tokio::time::sleep(Duration::from_secs(seconds)).map(|()| found).boxed()
+    });
+    let guard = Outbound::new(allowed("public"), resolver).unwrap().guard;
+    for expected in ["[192.0.2.1]", "[192.0.2.2]", "[192.0.2.2, 127.0.0.1]"] {
+        assert_eq!(format!("{:?}", guard.member_addresses("member.test").await), expected);
+    }
+}
