@@ -17,8 +17,8 @@ use socket2::SockRef;
 use tokio::net::TcpListener;
 use tokio::runtime::{Handle, Runtime};
 
+use crate::Service;
 use crate::server::connections;
-use crate::{Service, response};
 
 /// Twice the default. A short script may run below a request's futures, and needs as much as on a thread of its own.
 const STACK_BYTES: usize = 4 << 20;
@@ -101,10 +101,7 @@ impl Server {
     async fn explain_until<T>(&self, started: impl Future<Output = T>) -> Result<T> {
         let listener = TcpListener::from_std(SockRef::from(&self.listener).try_clone()?.into())?;
         let waiting = Error::NoLeader(WAITING.to_owned());
-        let answer = move |request: http::Request<_>, origin| match request.uri().path() {
-            "/livez" => std::future::ready(response::text(format!("{WAITING}\n"))).left_future(),
-            _ => connections::reject(request, origin, waiting.clone()).right_future(),
-        };
+        let answer = move |request, origin| connections::reject(request, origin, waiting.clone());
         // A graceful stop would close the queue of the shared socket, and wait for slow clients.
         let serving =
             connections::serve(listener, self.tls.clone(), 0, answer, std::future::pending());

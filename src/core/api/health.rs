@@ -53,7 +53,7 @@ pub enum WarningKind {
     Forwarding,
     /// A trigger has failed, so that writes are rejected or expiries wait.
     TriggerFails,
-    /// The cluster has started empty, although its backup store has the backup of another.
+    /// The cluster is new to its backup store, which has the backup of another.
     EarlierBackup,
 }
 

@@ -171,7 +171,9 @@ async fn serve_within<A, F>(
     let mut in_reserve = VecDeque::new();
     // Connections begin to end when this is dropped.
     let open = watch::Sender::new(());
-    let maintenance = tokio::spawn(metrics::maintain());
+    // The set ends its task also if this future is dropped.
+    let mut maintenance = tokio::task::JoinSet::new();
+    maintenance.spawn(metrics::maintain());
     let mut admit = |(stream, peer)| {
         let (builder, tls, answer) = (builder.clone(), tls.clone(), answer.clone());
         let full = match slots.open() {
@@ -215,7 +217,6 @@ async fn serve_within<A, F>(
             "connections were cut that did not end"
         );
     }
-    maintenance.abort();
 }
 
 /// Returns true for a request that is served even on a connection beyond the limit.

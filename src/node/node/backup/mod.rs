@@ -207,7 +207,7 @@ impl Backup {
             && self.node.group().log().copy_range(1, 1)?.is_some()
         {
             let message = format!(
-                "this cluster has started empty, but its backup store has cluster {other}: if the nodes have lost their disks, stop them and run `kvdb restore --cluster {other}`. \
+                "this cluster is new to its backup store, which has cluster {other}: if the nodes have lost their disks, stop them and run `kvdb restore --cluster {other}`. \
                  Otherwise restart node {} to clear this warning",
                 self.node.id()
             );
