@@ -3,9 +3,10 @@
 //! Each bucket counts its own writes, so no name of a part says which revisions it has. But the rows of a base begin with
 //! the totals of all buckets, and these have the revisions as of then.
 
+use kvdb_core::encoding;
 use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::keyspace::is_meta;
-use kvdb_core::kv::{BucketMeta, BucketName, Command, Effect};
+use kvdb_core::kv::{BucketMeta, BucketName, Command, DIRECTORY, Effect, Row, Table};
 
 use super::catalog::{ADD_FIRST, Base, Read};
 use super::parts::Rows;
@@ -36,10 +37,14 @@ impl<'b> Sought<'b> {
         while let Some(base) = bases.get(bases.len() / 2) {
             let found = revision_in(from, base, bucket.as_str()).await?;
             let (older, newer) = bases.split_at(bases.len() / 2);
-            // No revision of a deleted bucket is higher than both the index of the base and the revision of its directory.
+            // No revision of a deleted bucket is higher than all of these three.
             let highest = match found {
                 Some(found) => found,
-                None => revision_in(from, base, "").await?.unwrap_or(0).max(base.manifest.index),
+                None => {
+                    let directory = revision_in(from, base, "").await?;
+                    let last = directory.max(deleted_in(from, base, bucket).await?);
+                    last.unwrap_or(0).max(base.manifest.index)
+                }
             };
             if highest < revision {
                 before = Some((base, found));
@@ -57,7 +62,8 @@ impl<'b> Sought<'b> {
         };
         let (base, found) =
             chosen.ok_or_else(|| begins_later(history, bucket, revision, behind))?;
-        Ok((base, Sought { bucket, revision, found, deleted: None }))
+        let deleted = if found.is_none() { deleted_in(from, base, bucket).await? } else { None };
+        Ok((base, Sought { bucket, revision, found, deleted }))
     }
 
     /// Returns true if a command belongs to the state as of the revision.
@@ -69,7 +75,8 @@ impl<'b> Sought<'b> {
             Effect::CreateBucket { name, .. } | Effect::Receive { name, .. }
                 if name == self.bucket =>
             {
-                index.max(meta.revision + 1)
+                // The deletion has had a revision too.
+                index.max(meta.revision + 1).max(self.deleted.map_or(0, |last| last + 2))
             }
             Effect::Place(placing) if meta.name == self.bucket.as_str() => {
                 placing.revision.max(meta.revision + 1)
@@ -145,6 +152,22 @@ fn begins_later(
             "{subject} begins after revision {revision} of the bucket `{bucket}`: choose a later one; {periods}"
         ),
     })
+}
+
+/// The revision before a bucket's deletion, if a base has recorded it.
+async fn deleted_in(from: &Store, base: &Base, bucket: &BucketName) -> Read<Option<u64>> {
+    let wanted = Row::named(Table::LastRevision, bucket.as_str()).encode(DIRECTORY);
+    for number in 1..=base.manifest.parts.len() {
+        let Rows(rows) = base.read(from, number).await?;
+        match rows.iter().find(|(key, _)| **key >= *wanted) {
+            Some((key, last)) if **key == *wanted => {
+                return Ok(encoding::decode::<u64>("last revision", last)?.checked_sub(1));
+            }
+            Some(_) => break,
+            None => {}
+        }
+    }
+    Ok(None)
 }
 
 /// The revision of a bucket in a base; `None` if there is no such bucket.

@@ -13,7 +13,7 @@
 //! | 4 | 0.4 | indexes and migrations; jobs that refer to secrets; encrypted cookies in idempotency records; more settings of apps and endpoints; retired files; a lane of jobs for each script; named tokens and previous keys; the history of pushes; the request that created a job |
 //! | 5 | 0.5 | the cached paths of apps; the rules of indexes; a migration without keys keeps the earlier record; moves and in-place restores |
 //! | 6 | 0.6 | strict buckets; counts of work queues, small jobs in one key, and callers' job IDs; the destinations of forgotten buckets |
-//! | 7 | 0.7 | triggers, and postponed expiries |
+//! | 7 | 0.7 | triggers, and postponed expiries; the last revisions of deleted buckets |
 //!
 //! # How to change a message or a row
 //!
@@ -33,6 +33,8 @@ use crate::error::{Error, Result};
 pub const VERSION: u32 = 7;
 /// The version that adds triggers.
 pub const TRIGGERS: u32 = 7;
+/// The version in which a deleted bucket's revision raises only the next bucket of its name.
+pub const LAST_REVISIONS: u32 = 7;
 /// The version that adds strict buckets.
 pub const STRICT: u32 = 6;
 /// The version that adds the counts of work queues, small jobs in one key, and callers' job IDs.

@@ -345,6 +345,29 @@ async fn a_revision_comes_back_exactly() {
     assert!(back.success, "{}", back.stderr);
     let whole = restore(&["--data", "none", "--revision", &format!("shop@{revision}")]);
     assert!(whole.stderr.contains("take that by `--index"), "{}", whole.stderr);
+
+    scenario.phase("a base between two buckets of a name that is ahead of the log");
+    cluster
+        .http
+        .call("POST", cluster.at(1, "/-/buckets/shop/revision?above=1000000"))
+        .expect(200)
+        .await;
+    let raised = set(&cluster, "shop", 8).await;
+    cluster.http.call("DELETE", cluster.at(1, "/shop/")).expect(200).await;
+    backup("");
+    backup(" --full");
+    cluster.create_bucket(1, "other", "").await;
+    cluster.create_bucket(1, "shop", "").await;
+    let (other, again) = (set(&cluster, "other", 0).await, set(&cluster, "shop", 9).await);
+    assert!(other < 1_000_000 && 1_000_000 < raised && raised < again, "{other} {raised} {again}");
+    backup("");
+    for (number, revision) in [(8, raised), (9, again)] {
+        let (name, revision) = (format!("shop-{number}"), revision.to_string());
+        let back = restore(&["--bucket", "shop", "--as", &name, "--revision", &revision]);
+        let key = back.stdout.split_once("secret key").expect(&back.stderr).1.trim();
+        let found = cluster.http.get(cluster.at(1, &format!("/{name}/number"))).bearer(key);
+        assert_eq!(found.expect(200).await.text(), number.to_string());
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

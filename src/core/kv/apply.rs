@@ -20,8 +20,8 @@ use super::meta::{BucketMeta, row_digest};
 use super::name::BucketName;
 use super::placement::Placement;
 use super::store::{self, Store};
-use crate::encoding;
 use crate::error::{Error, Result};
+use crate::{encoding, version};
 
 /// Applies the command of the log entry at `index` of `term`.
 pub fn apply(store: &mut impl Store, term: u64, index: u64, command: &Command) -> Result<Outcome> {
@@ -64,7 +64,7 @@ pub fn apply(store: &mut impl Store, term: u64, index: u64, command: &Command) -
             revision = meta.revision;
         }
         Effect::DeleteBucket { directory } => {
-            delete_bucket(store, command, &meta, directory)?;
+            delete_bucket(store, (index, command), &meta, directory)?;
             return Ok(Outcome::Applied { revision });
         }
     }
@@ -105,8 +105,13 @@ fn create_bucket(
     rows: &[Write],
     placed: Option<Box<Placement>>,
 ) -> Result<u64> {
-    // The directory is ahead of the log only after the deletion of a bucket that was, whose revisions must not repeat.
-    let (id, revision) = (BucketId(index), index.max(directory.revision));
+    // The revisions of a deleted bucket must not repeat. Before cluster version 7, its deletion raised the directory instead.
+    let (id, mut revision) = (BucketId(index), index.max(directory.revision));
+    let row = Row::named(Table::LastRevision, name.as_str());
+    if let Some(last) = store::row(store, DIRECTORY, &row)? {
+        revision = revision.max(encoding::decode::<u64>("last revision", &last)? + 1);
+        write_rows(store, DIRECTORY, directory, &[Write { row, value: None }])?;
+    }
     let raised = || Box::new(Placement { history_start: revision, ..Placement::default() });
     let mut meta = BucketMeta {
         name: name.as_str().into(),
@@ -153,7 +158,7 @@ fn place(
 
 fn delete_bucket(
     store: &mut impl Store,
-    command: &Command,
+    (index, command): (u64, &Command),
     meta: &BucketMeta,
     rows: &[Write],
 ) -> Result<()> {
@@ -169,7 +174,13 @@ fn delete_bucket(
     directory.now = directory.now.max(command.now);
     directory.revision += 1;
     if meta.placed.is_some() {
-        directory.revision = directory.revision.max(meta.revision);
+        if store::cluster_version(store)? < version::LAST_REVISIONS {
+            directory.revision = directory.revision.max(meta.revision);
+        } else if meta.revision > index {
+            let row = Row::named(Table::LastRevision, &meta.name);
+            let value = Some(encoding::encode(&meta.revision)?.into());
+            write_rows(store, DIRECTORY, &mut directory, &[Write { row, value }])?;
+        }
         write_rows(store, DIRECTORY, &mut directory, &[unserved(&meta.name, false)])?;
     }
     let write = Write { row: Row::bucket(&name), value: None };

@@ -82,6 +82,8 @@ pub enum Table {
     Unserved = 23,
     /// In the directory: the birth of a bucket that has left and whose name is free, to its next URLs. Since cluster version 6.
     Forgotten = 24,
+    /// In the directory: the name of a deleted bucket that was ahead of the log, to its last revision. Since cluster version 7.
+    LastRevision = 25,
 }
 
 impl Table {
@@ -89,7 +91,12 @@ impl Table {
     pub fn is_of_directory(self) -> bool {
         matches!(
             self,
-            Table::Bucket | Table::Node | Table::Host | Table::Unserved | Table::Forgotten
+            Table::Bucket
+                | Table::Node
+                | Table::Host
+                | Table::Unserved
+                | Table::Forgotten
+                | Table::LastRevision
         )
     }
 
@@ -119,6 +126,7 @@ impl Table {
             22 => Table::Migration,
             23 => Table::Unserved,
             24 => Table::Forgotten,
+            25 => Table::LastRevision,
             other => return Err(Error::corrupt("row key", format!("table {other}"))),
         })
     }

@@ -128,6 +128,7 @@ impl Counts {
             | Table::Migration
             | Table::Unserved
             | Table::Forgotten
+            | Table::LastRevision
             | Table::Scheduler => return,
         };
         *count = op(*count, 1);

@@ -40,6 +40,7 @@ pub fn show_name(row: &Row) -> String {
         | Table::Migration
         | Table::Unserved
         | Table::Forgotten
+        | Table::LastRevision
         | Table::Scheduler => format!("{:?}:{name}", row.table).to_lowercase(),
         Table::Idempotency => format!("recorded:{name}"),
         Table::ScriptVersion => match row.name.rsplit_once_zero() {
@@ -103,6 +104,7 @@ pub(super) fn show_row(row: &Row, value: &Bytes) -> Result<String> {
         | Table::Migration
         | Table::Unserved
         | Table::Forgotten
+        | Table::LastRevision
         | Table::Scheduler => {
             format!("{name}\n")
         }

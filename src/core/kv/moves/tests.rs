@@ -397,20 +397,23 @@ fn a_load_with_rows_of_the_directory_or_outside_its_range_is_rejected() {
 
 #[test]
 fn a_new_bucket_repeats_no_revision_of_a_deleted_one_that_was_ahead_of_the_log() {
-    let mut cell = Cell::with_bucket("a");
-    let id = cell.bucket().unwrap().0;
-    cell.commit(
-        id,
-        Effect::Place(Box::new(Placing { revision: 1000, ..Placing::default() })),
-        None,
-    );
-    cell.commit(id, Effect::DeleteBucket { directory: Vec::new() }, None);
-    cell.commit(
-        DIRECTORY,
-        Effect::CreateBucket { name: name(), rows: Vec::new(), directory: Vec::new() },
-        None,
-    );
-    assert_eq!((cell.meta().revision, cell.meta().placement().history_start), (1002, 1002));
+    // Nodes of cluster version 6 raise every new bucket, and all members must store the same state.
+    for (version, expected) in [("6", [1002, 1003]), ("7", [5, 1002])] {
+        let mut cell = Cell::with_bucket("a");
+        let id = cell.bucket().unwrap().0;
+        let row = Write { row: Row::cluster_version(), value: Some(version.into()) };
+        cell.commit(DIRECTORY, Effect::Write(vec![row]), None);
+        let placing = Placing { revision: 1000, ..Placing::default() };
+        cell.commit(id, Effect::Place(Box::new(placing)), None);
+        cell.commit(id, Effect::DeleteBucket { directory: Vec::new() }, None);
+        let revisions = ["other", "shop"].map(|name| {
+            let (name, id) = (BucketName::parse(name).unwrap(), BucketId(cell.next_index()));
+            let create = Effect::CreateBucket { name, rows: Vec::new(), directory: Vec::new() };
+            cell.commit(DIRECTORY, create, None);
+            store::meta(&cell.store, id).unwrap().unwrap().revision
+        });
+        assert_eq!((revisions, cell.meta().placement().history_start), (expected, expected[1]));
+    }
 }
 
 /// These bytes are stored, so they must never change.
