@@ -464,29 +464,66 @@ mod tests {
         );
     }
 
+    /// Writes rows that compress to half into files of a size. The process is taken to have `limit` descriptors.
+    fn with_table_files(
+        dir: &Path,
+        (rows, file_bytes): (u32, u64),
+        limit: usize,
+    ) -> (rocksdb::DB, Options) {
+        let mut options = options(Tuning::default(), &Memory::new(16 << 20));
+        options.create_if_missing(true);
+        options.set_max_open_files(table_files(limit));
+        options.set_target_file_size_base(file_bytes);
+        options.enable_statistics();
+        options.set_statistics_level(rocksdb::statistics::StatsLevel::ExceptHistogramOrTimers);
+        let (db, mut value) = (rocksdb::DB::open(&options, dir).unwrap(), [0; 500]);
+        let mut random = fastrand::Rng::with_seed(1);
+        // A single file would be moved, and not split.
+        for first in 0..2 {
+            for row in (first..rows).step_by(2) {
+                random.fill(&mut value[..250]);
+                db.put(row.to_be_bytes(), value).unwrap();
+            }
+            db.flush().unwrap();
+        }
+        db.compact_range(None::<&[u8]>, None::<&[u8]>);
+        assert_eq!(db.live_files().unwrap().len() > 1000, file_bytes < 1 << 20);
+        (db, options)
+    }
+
+    /// Reads a tenth of the rows out of order, and returns the seconds.
+    fn read_some(db: &rocksdb::DB, rows: u32) -> f64 {
+        let begun = std::time::Instant::now();
+        for row in (0..rows / 10).map(|row| row * 7919 % rows) {
+            assert!(db.get_pinned(row.to_be_bytes()).unwrap().is_some());
+        }
+        begun.elapsed().as_secs_f64()
+    }
+
     #[test]
     fn thousands_of_table_files_stay_open_under_the_limit_of_the_package() {
         let reopened = |limit: usize| {
-            let (dir, mut options) =
-                (tempfile::tempdir().unwrap(), options(Tuning::default(), &Memory::new(8 << 20)));
-            options.create_if_missing(true);
-            options.set_max_open_files(table_files(limit));
-            options.set_target_file_size_base(1);
-            options.enable_statistics();
-            let (db, value) = (rocksdb::DB::open(&options, dir.path()).unwrap(), [7; BLOCK_BYTES]);
-            for _ in 0..2 {
-                (0..4000_u32).for_each(|row| db.put(row.to_be_bytes(), value).unwrap());
-                db.flush().unwrap();
-            }
-            db.compact_range(None::<&[u8]>, None::<&[u8]>);
-            assert!(db.live_files().unwrap().len() > 1000);
+            let dir = tempfile::tempdir().unwrap();
+            let (db, options) = with_table_files(dir.path(), (40_000, 1), limit);
             let [first, second] = [(); 2].map(|()| {
-                (0..4000_u32).for_each(|row| assert!(db.get(row.to_be_bytes()).unwrap().is_some()));
+                read_some(&db, 40_000);
                 options.get_ticker_count(rocksdb::statistics::Ticker::NoFileOpens)
             });
             second - first
         };
         assert_eq!([8192, 65_536].map(|limit| reopened(limit) > 0), [true, false]);
+    }
+
+    #[test]
+    fn reads_from_thousands_of_table_files_keep_their_rate_timed_on_disk() {
+        const ROWS: u32 = 200_000;
+        let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let (few, _) = with_table_files(dirs[0].path(), (ROWS, 64 << 20), 65_536);
+        let (many, _) = with_table_files(dirs[1].path(), (ROWS, 20 << 10), 65_536);
+        let mut ratios = [(); 61].map(|()| read_some(&few, ROWS) / read_some(&many, ROWS));
+        ratios.sort_by(f64::total_cmp);
+        println!("the rate with thousands of files, relative to that with few: {:.2}", ratios[30]);
+        assert!(ratios[30] >= 0.8);
     }
 
     /// With so many tables waiting to be written to files, RocksDB stops writers, and fails writes that ask

@@ -1,10 +1,11 @@
 //! The scripts and commands of 0.1 against today's binary. `http_contract.rs` runs the HTTP sessions of all releases, and
 //! `commands.rs` the commands of later ones.
 
-use cluster_tests::contract::{examples, hosted, read_texts};
+use cluster_tests::contract::{examples, hosted, read_texts, sessions};
 use cluster_tests::launch::{ADMIN_KEY, Launch};
 use cluster_tests::process;
 use cluster_tests::scenario::Scenario;
+use cluster_tests::tools::release;
 use cluster_tests::transcript::Transcript;
 
 use super::{path, read};
@@ -14,9 +15,9 @@ async fn scripts_and_commands_of_0_1_work() {
     let scenario = Scenario::begin("released-behaviour");
     scenario.phase("start three nodes");
     let mut cluster = Launch::of(3).start(&scenario).await;
-    let (scripts, sessions) =
+    let (scripts, texts) =
         (path("0.1", "scripts"), read_texts(&path("0.1", "examples"), "session"));
-    let mut failures = examples::run_folders(&scenario, &mut cluster, &scripts, &sessions).await;
+    let mut failures = examples::run_folders(&scenario, &mut cluster, &scripts, &texts).await;
     failures.extend(hosted::curl(&scenario, &cluster, &path("0.1", "hosted")));
 
     scenario.phase("what commands print");
@@ -29,4 +30,18 @@ async fn scripts_and_commands_of_0_1_work() {
     failures.extend(commands.run(scenario.dir(), &here));
     assert!(failures.is_empty(), "\n{}", failures.join("\n"));
     cluster.agree().await;
+}
+
+/// Release 0.6 broke this program, so only the binary of 0.5 can confirm its session.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_program_of_an_outage_passes_on_0_5_too_releases() {
+    let Some(binary) = release("0.5") else { return };
+    let scenario = Scenario::begin("released-outage");
+    let mut cluster = Launch::of(3).binary(&binary).start(&scenario).await;
+    let (name, folder) = ("queue_outage.session", scenario.dir().join("sessions"));
+    let mut files = super::folders("edge").into_iter().map(|folder| folder.join(name));
+    std::fs::create_dir(&folder).unwrap();
+    std::fs::copy(files.find(|file| file.exists()).unwrap(), folder.join(name)).unwrap();
+    let failures = sessions::run_folder(&scenario, &mut cluster, &folder).await.failures;
+    assert!(failures.is_empty(), "\n{}", failures.join("\n"));
 }
