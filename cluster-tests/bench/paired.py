@@ -34,7 +34,7 @@ LOADS: dict[str, tuple[str, int]] = {
     "get": ("--work get", 23),
 }
 # Each of these loads calls the script of its name in `scripts/`, which fails if its result is wrong.
-SCRIPTS = ("no-library", "library", "record", "reads", "loop")
+SCRIPTS = ("no-library", "library", "changing", "record", "reads", "loop")
 # This load writes keys under a trigger. The baseline has none, so pass one binary twice to see what the trigger costs.
 FEED = "feed"
 NODES = (1, 2, 3)
@@ -51,6 +51,7 @@ class Variation:
 
     buckets: int = 1
     scripts: int = 1
+    has_libraries: bool = False
     has_tokens: bool = False
     has_idempotency_keys: bool = False
 
@@ -59,6 +60,7 @@ class Variation:
 VARIATIONS = {
     "uniform": Variation(),
     "buckets": Variation(buckets=100),
+    "libraries": Variation(buckets=1000, has_libraries=True),
     "scripts": Variation(scripts=10, has_tokens=True),
     "idempotent": Variation(has_idempotency_keys=True),
 }
@@ -145,10 +147,14 @@ def create_bank(cluster: Cluster, variation: Variation) -> Iterator[str]:
     for first in range(0, ACCOUNTS // variation.buckets, 100):
         sets = [{"set": f"a{account}", "value": "1000000"} for account in range(first, first + 100)]
         cluster.call("POST", f"/{bucket}", json.dumps({"txn": sets}), owner)
+    prelude = 'require("util")\n' if variation.has_libraries else ""
+    if prelude:
+        library = (Path(__file__).parent / "scripts/util.lua").read_text()
+        cluster.call("PUT", f"/{bucket}/scripts/util", f"-- {bucket}\n{library}", owner)
     for name in (f"transfer{number}" for number in range(variation.scripts)):
         path = f"/{bucket}/scripts/{name}"
         # The comment keeps the scripts from sharing their compiled code.
-        cluster.call("PUT", path, f"-- {path}\n{TRANSFER.read_text()}", owner)
+        cluster.call("PUT", path, f"-- {path}\n{prelude}{TRANSFER.read_text()}", owner)
         head = f"POST {path} HTTP/1.1\r\nhost: 127.0.0.1\r\ncontent-type: application/x-www-form-urlencoded\r\n"
         if variation.has_tokens:
             scope = f"prefix=a&permissions=read,write,execute:{name}&ttl=86400"
@@ -160,7 +166,7 @@ def create_bank(cluster: Cluster, variation: Variation) -> Iterator[str]:
 def transfers(heads: list[str], variation: Variation, client: int) -> Iterator[bytes]:
     """Yields a client's requests. Each differs from that client's last one, and from its neighbour's."""
     accounts = range(ACCOUNTS // variation.buckets)
-    for head in itertools.islice(itertools.cycle(heads), client, None):
+    for head in itertools.islice(itertools.cycle(heads), client * max(1, len(heads) // CLIENTS), None):
         payer, payee = random.sample(accounts, 2)
         body = f"from=a{payer}&to=a{payee}&n=1"
         key = f"idempotency-key: {uuid.uuid4()}\r\n" if variation.has_idempotency_keys else ""
@@ -239,6 +245,8 @@ def measure(generator: str, cluster: Cluster, load: str, seconds: float) -> dict
         figures[kind] += (nanoseconds - before.get(thread, ("", 0))[1]) / 1e3 / operations
     figures[TOTAL] = (sum(map(process_seconds, cluster.pids)) - total) * 1e6 / operations
     figures["operations a second"] = operations / seconds
+    status = Path(f"/proc/{cluster.pids[0]}/status").read_text()
+    figures["the leader's memory in MiB"] = int(status.split("RssAnon:")[1].split()[0]) / 1024
     return figures
 
 

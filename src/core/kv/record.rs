@@ -1,6 +1,6 @@
 //! The values of the rows of keys and scripts.
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use serde::{Deserialize, Serialize};
 
 use super::limits::CONTENT_TYPE_BYTES_MAX;
@@ -54,10 +54,18 @@ impl Record {
 
     /// Decodes a key's row. The value shares the row's memory and is not copied.
     pub fn decode(row: &Bytes) -> Result<Self> {
+        Record::from_row(row.clone())
+    }
+
+    /// The same for a row that the caller no longer needs.
+    pub fn from_row(mut row: Bytes) -> Result<Self> {
         let BorrowedRecord { version, expires_at, content_type, value } =
-            BorrowedRecord::decode(row)?;
+            BorrowedRecord::decode(&row)?;
         let content_type = content_type.map(str::to_owned);
-        Ok(Record { version, expires_at, content_type, value: row.slice_ref(value) })
+        let (start, length) = (value.as_ptr().addr() - row.as_ptr().addr(), value.len());
+        row.advance(start);
+        row.truncate(length);
+        Ok(Record { version, expires_at, content_type, value: row })
     }
 
     /// Decodes only the expiry time of a key's row.

@@ -26,11 +26,13 @@ const ACCOUNTS: usize = 100;
 /// Sequence number of the first command of a ring.
 const SEQ: u64 = 1_000_000;
 
-/// The scripts to call: a counter, a transfer between accounts, and one that handles JSON.
+/// The scripts to call: a counter, a transfer between accounts, one that handles JSON, and two that check their input.
 pub(super) const SCRIPTS: &[(&str, &str)] = &[
     ("counter", include_str!("scripts/counter.lua")),
     ("transfer", include_str!("scripts/transfer.lua")),
     ("json", include_str!("scripts/json.lua")),
+    ("input", include_str!("scripts/input.lua")),
+    ("by-hand", include_str!("scripts/by-hand.lua")),
 ];
 
 pub(super) fn key(number: usize) -> Result<Key> {

@@ -64,6 +64,8 @@ pub const MICROBENCHMARKS: &[Microbenchmark] = &[
     bench("script_counter", "a counter's script", 1, script::counter),
     bench("script_transfer", "a transfer's script: two reads, two writes", 1, script::transfer),
     bench("script_json", "a script that reads and writes JSON values", 1, script::json),
+    bench("script_input", "a script that declares three parameters", 1, script::input),
+    bench("script_by_hand", "the same checks without `kvdb.input`", 1, script::by_hand),
     bench("encode_command", "a command of a PUT of 256 bytes, to bytes", 1, codec::encode_command),
     bench("decode_command", "the same from bytes", 1, codec::decode_command),
     bench("encode_entries", "entries for a follower, to bytes", BATCH, codec::encode_entries),

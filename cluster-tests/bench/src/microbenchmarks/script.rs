@@ -20,6 +20,7 @@ const LIMITS: Limits = Limits {
     output_bytes: 8 << 20,
     value_bytes: 1 << 20,
 };
+const TRANSFER: &[(&str, &str)] = &[("from", "17"), ("to", "42"), ("amount", "5")];
 const CART: &str = r#"{"user":"u17","items":[
 {"sku":"A-100","count":2,"price":1999},{"sku":"B-200","count":1,"price":4950},
 {"sku":"C-300","count":5,"price":250},{"sku":"D-400","count":1,"price":129900}],
@@ -39,7 +40,15 @@ pub(super) fn counter() -> Result<Routine> {
 }
 
 pub(super) fn transfer() -> Result<Routine> {
-    running("transfer", &[("from", "17"), ("to", "42"), ("amount", "5")], "")
+    running("transfer", TRANSFER, "")
+}
+
+pub(super) fn input() -> Result<Routine> {
+    running("input", TRANSFER, "")
+}
+
+pub(super) fn by_hand() -> Result<Routine> {
+    running("by-hand", TRANSFER, "")
 }
 
 pub(super) fn json() -> Result<Routine> {

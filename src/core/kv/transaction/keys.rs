@@ -1,5 +1,6 @@
 //! A transaction's operations on keys: the rows that clients read and write.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -17,14 +18,14 @@ use crate::mutant::{self, Mutant};
 impl Transaction {
     /// Copies a key's name, unless a recent read has a copy already.
     pub fn intern(&self, name: &[u8]) -> Bytes {
-        let known = self.recent.iter().find(|(row, _)| row.name == name);
+        let known = self.recent(Table::Key, name);
         known.map_or_else(|| encoding::shared_copy(name), |(row, _)| row.name.clone())
     }
 
     /// Reads a key, unless it has expired.
     pub fn get(&mut self, key: &Key) -> Result<Option<Record>> {
         self.trace.iter_mut().for_each(|trace| trace.add(key.bytes()));
-        let record = self.row(&Row::key(key))?.map(|bytes| Record::decode(&bytes)).transpose()?;
+        let record = self.read(Cow::Owned(Row::key(key)))?.map(Record::from_row).transpose()?;
         Ok(record.filter(|record| self.is_alive(record.expires_at)))
     }
 
@@ -52,8 +53,7 @@ impl Transaction {
         let row = Row::key(key);
         let old = self.current(&row)?;
         // A recent read has verified the row, so only its expiry would be a reason to decode it again.
-        let is_known =
-            self.counts().expiring == 0 && self.recent.iter().any(|(read, _)| *read == row);
+        let is_known = self.counts().expiring == 0 && self.recent(row.table, &row.name).is_some();
         let old_expires_at = match &old {
             Some(old) if !is_known => Record::expires_at(old)?,
             _ => None,
@@ -126,7 +126,7 @@ impl Transaction {
                 break;
             }
             let Some(value) = value else { continue };
-            let record = Record::decode(&value)?;
+            let record = Record::from_row(value)?;
             match record.expires_at {
                 Some(at) if at <= now => saw_pending_expiry |= at > settled,
                 _ => found.push((name, record)),

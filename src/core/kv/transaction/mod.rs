@@ -20,7 +20,9 @@ mod keys;
 pub(super) mod merge;
 pub mod overlay;
 mod proposed_rows;
+mod settings;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -36,16 +38,14 @@ use self::overlay::Overlay;
 use super::command::{Replaced, Write};
 use super::id::{BucketId, DIRECTORY};
 use super::index::{self, Catalog};
-use super::keyspace::{self, Row, Table};
+use super::keyspace::{Row, Table};
 use super::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_READS_MAX, TRANSACTION_WRITES_MAX};
 use super::meta::{BucketMeta, Counts};
-use super::name::ScriptName;
 use super::policy::Policy;
-use super::record::Script;
 use super::store::{self, SharedView};
 use crate::error::{Error, Result, TRANSACTION_WRITES};
 use crate::mutant::{self, Mutant};
-use crate::{encoding, version};
+use crate::version;
 
 /// Keys whose rows a transaction keeps after it has read them.
 const RECENT_READS: usize = 4;
@@ -283,13 +283,27 @@ impl Transaction {
 
     /// Reads a row.
     pub fn row(&mut self, row: &Row) -> Result<Option<Bytes>> {
+        self.read(Cow::Borrowed(row))
+    }
+
+    fn read(&mut self, row: Cow<'_, Row>) -> Result<Option<Bytes>> {
         self.count_read()?;
-        let value = self.current(row)?;
-        if matches!(row.table, Table::Key | Table::Idempotency) && !self.writes.contains_key(row) {
+        if let Some(value) = self.writes.get(&row) {
+            return Ok(value.clone());
+        }
+        let value = self.before(&row)?;
+        if matches!(row.table, Table::Key | Table::Idempotency) {
             self.recent.truncate(RECENT_READS - 1);
-            self.recent.push_front((row.clone(), value.clone()));
+            self.recent.push_front((row.into_owned(), value.clone()));
         }
         Ok(value)
+    }
+
+    /// Finds a recent read. The keys of one call often differ only at their end, so that is compared first.
+    fn recent(&self, table: Table, name: &[u8]) -> Option<&(Row, Option<Bytes>)> {
+        let is_same =
+            |row: &Row| row.name.last() == name.last() && row.table == table && row.name == name;
+        self.recent.iter().find(|(row, _)| is_same(row))
     }
 
     /// Reads a row without counting it as a read.
@@ -302,7 +316,7 @@ impl Transaction {
 
     /// Reads a row as it was before this transaction.
     pub fn before(&self, row: &Row) -> Result<Option<Bytes>> {
-        if let Some((_, value)) = self.recent.iter().find(|(read, _)| read == row) {
+        if let Some((_, value)) = self.recent(row.table, &row.name) {
             return Ok(value.clone());
         }
         if let Some((_, value)) = self.overlay.rows.get(row)
@@ -440,95 +454,6 @@ impl Transaction {
         let stored = store::rows(&*self.view, self.bucket, table, start, end, reverse)
             .map(|pair| pair.map(|(name, value)| (name, Some(value))));
         Merge::new([own, proposed, Box::new(stored)], reverse)
-    }
-
-    /// Reads a script.
-    pub fn script(&mut self, name: &ScriptName) -> Result<Option<Arc<Script>>> {
-        if let Some(script) = self.call_cache().and_then(|setup| setup.script(name)) {
-            return self.count_read().map(|()| Some(script));
-        }
-        let Some(row) = self.row(&Row::script(name))? else { return Ok(None) };
-        let script = decode_cache::decode("script", row)?;
-        self.call_cache().into_iter().for_each(|setup| setup.add_script(name, &script));
-        Ok(Some(script))
-    }
-
-    /// The cache that this transaction shares with its neighbours, if there is one.
-    pub(super) fn call_cache(&mut self) -> Option<&mut CallCache> {
-        self.overlay.setup.as_deref_mut()
-    }
-
-    /// Reads all scripts of the bucket.
-    pub fn scripts(&mut self) -> Result<Vec<(Bytes, Script)>> {
-        let decode =
-            |(name, value): (Bytes, Bytes)| Ok((name, encoding::decode("script", &value)?));
-        self.rows(Table::Script, b"")?.into_iter().map(decode).collect()
-    }
-
-    /// Reads all rows of a table with a prefix. Only for tables with few rows.
-    pub(super) fn rows(&mut self, table: Table, prefix: &[u8]) -> Result<Vec<(Bytes, Bytes)>> {
-        let end = keyspace::prefix_end(prefix);
-        let rows = self.merged(table, prefix, end.as_deref(), false);
-        let present = rows.take(TRANSACTION_READS_MAX).filter_map(|pair| match pair {
-            Ok((name, Some(value))) => Some(Ok((name, value))),
-            Ok((_, None)) => None,
-            Err(error) => Some(Err(error)),
-        });
-        present.collect()
-    }
-
-    /// Reads the bucket's policy.
-    pub fn policy(&mut self) -> Result<Arc<Policy>> {
-        if let Some(policy) = &self.policy {
-            return Ok(Arc::clone(policy));
-        }
-        if let Some(policy) = self.call_cache().and_then(|setup| setup.policy.clone()) {
-            return Ok(policy);
-        }
-        let policy = match self.uncounted(|txn| txn.row(&Row::policy()))? {
-            Some(bytes) => decode_cache::decode_with(bytes, Policy::decode)?,
-            None => Arc::default(),
-        };
-        self.call_cache().into_iter().for_each(|setup| setup.policy = Some(Arc::clone(&policy)));
-        Ok(Arc::clone(self.policy.insert(policy)))
-    }
-
-    /// Replaces the bucket's policy.
-    pub fn set_policy(&mut self, policy: &Policy) -> Result<()> {
-        self.policy = None;
-        let row = self.encode_policy(policy)?;
-        self.put_row(Row::policy(), Some(row))
-    }
-
-    /// Encodes a policy, if all members of the cluster can read it.
-    pub fn encode_policy(&mut self, policy: &Policy) -> Result<Bytes> {
-        if policy.strict.is_some() {
-            version::require(version::STRICT, self.cluster_version()?)?;
-        }
-        policy.encode().map(Into::into)
-    }
-
-    /// Returns true if the bucket is strict.
-    pub fn is_strict(&mut self) -> Result<bool> {
-        Ok(self.policy()?.strict.is_some())
-    }
-
-    /// Reads the catalog of indexes.
-    pub fn catalog(&mut self) -> Result<Option<Arc<Catalog>>> {
-        if let Some(catalog) = self.call_cache().and_then(|setup| setup.catalog.clone()) {
-            return Ok(catalog);
-        }
-        if self.catalog.is_none() {
-            let row = self.current(&Catalog::row())?;
-            self.catalog =
-                Some(row.map(|row| decode_cache::decode_with(row, Catalog::decode)).transpose()?);
-            self.overlay.setup.iter_mut().for_each(|setup| setup.catalog.clone_from(&self.catalog));
-        }
-        Ok(self.catalog.clone().flatten())
-    }
-
-    pub(super) fn cache_catalog(&mut self, written: Arc<Catalog>) {
-        self.catalog = Some(Some(written));
     }
 
     pub(super) fn is_proposed(&self, row: &Row) -> bool {

@@ -108,8 +108,11 @@ pub(super) fn parse(
             numbers: NumberTexts::new(text),
             original: None,
         };
-        let mut deserializer = serde_json::Deserializer::from_slice(text);
-        let decoded = decoder.deserialize(&mut deserializer).and_then(|()| deserializer.end());
+        // One check of the whole text is quicker than one of each string.
+        let decoded = match str::from_utf8(text) {
+            Ok(text) => decoder.run(serde_json::Deserializer::from_str(text)),
+            Err(_) => decoder.run(serde_json::Deserializer::from_slice(text)),
+        };
         decoder.stopped.map_or(Ok(decoded), Err)
     })?;
     Ok(decoded.map(|()| value).map_err(|error| error.to_string()))
@@ -130,6 +133,13 @@ struct Decoder<'a, 'l> {
 }
 
 impl Decoder<'_, '_> {
+    fn run<'t>(
+        &mut self,
+        mut text: serde_json::Deserializer<impl serde_json::de::Read<'t>>,
+    ) -> serde_json::Result<()> {
+        self.deserialize(&mut text).and_then(|()| text.end())
+    }
+
     /// Adds that text to those of the number's table.
     fn keep_original<E: serde::de::Error>(
         &mut self,

@@ -131,6 +131,19 @@ impl Encoder<'_> {
             self.raw(itoa::Buffer::new().format(int));
             return Ok(());
         }
+        // A decimal of at most 15 digits is the shortest text of its float. Prices and measurements are such decimals.
+        let thousandths = (number.abs() * 1000.0 + 0.5) as u64;
+        if thousandths < 10_u64.pow(15) && thousandths as f64 / 1000.0 == number.abs() {
+            self.raw(if number < 0.0 { "-" } else { "" });
+            self.raw(itoa::Buffer::new().format(thousandths / 1000));
+            self.raw(".");
+            let mut fraction = thousandths % 1000;
+            while fraction > 0 {
+                self.out.push(b'0' + (fraction / 100) as u8);
+                fraction = fraction % 100 * 10;
+            }
+            return Ok(());
+        }
         write!(self.out, "{number}").map_err(|e| Failed::Data(e.to_string()))
     }
 
@@ -165,7 +178,9 @@ impl Encoder<'_> {
 
     fn string(&mut self, bytes: &[u8]) -> Result<(), Failed> {
         self.host.budget.charge_bytes(bytes.len())?;
-        if bytes.iter().all(|byte| matches!(byte, b' '..=b'~') && !matches!(byte, b'"' | b'\\')) {
+        // Without a branch for each byte, the compiler checks many at once.
+        let is_plain = |byte: u8| (byte.wrapping_sub(b' ') < 95) & (byte != b'"') & (byte != b'\\');
+        if bytes.iter().fold(true, |all, byte| all & is_plain(*byte)) {
             self.out.push(b'"');
             self.out.extend_from_slice(bytes);
             self.out.push(b'"');

@@ -65,7 +65,10 @@ fn get(
     info_mt: &Table,
     (key, options): (Argument, Value),
 ) -> mlua::Result<Results> {
-    KeyOptions::of_surplus(host, &Options { lua, function: "get", names: &[] }, info_mt, &options)?;
+    if !options.is_nil() {
+        let known = Options { lua, function: "get", names: &[] };
+        KeyOptions::of_surplus(host, &known, info_mt, &options)?;
+    }
     let key = match host.key(lua, "get", key, Permission::Read)? {
         Ok(key) => key,
         Err(error) => return get_error(lua, &error),

@@ -6,7 +6,7 @@
 //! Apart from [`super::layout`], this is the only module that uses Luau's C API. Its interface is safe, because it keeps these rules:
 //! - Each method checks that its slots exist and have the right type, and makes room before it pushes.
 //! - A borrowed string stays on the stack, because every method that could remove it needs `&mut self`.
-//! - Only raw operations are offered, so no script code runs meanwhile.
+//! - Only raw operations are offered. Script code that `work` calls through mlua has frames of its own, and cannot reach these slots.
 //!
 //! A failed allocation is a C++ exception. It unwinds through the closure, and `with_stack` returns it as an error. Only
 //! [`results`] may omit the protected call, and only while there is no memory limit to fail at.
@@ -114,13 +114,16 @@ impl FromLua for Argument {
 ///
 /// The index must be valid, and its value must stay on the stack for `'s`.
 unsafe fn text_at<'s>(state: *mut ffi::lua_State, index: c_int) -> Option<&'s [u8]> {
-    unsafe {
-        (ffi::lua_type(state, index) == ffi::LUA_TSTRING).then(|| {
-            let mut length = 0;
-            let start = ffi::lua_tolstring(state, index, &raw mut length);
-            std::slice::from_raw_parts(start.cast(), length)
-        })
-    }
+    unsafe { (ffi::lua_type(state, index) == ffi::LUA_TSTRING).then(|| string_at(state, index)) }
+}
+
+/// # Safety
+///
+/// As for [`text_at`], and the value must be a string.
+unsafe fn string_at<'s>(state: *mut ffi::lua_State, index: c_int) -> &'s [u8] {
+    let mut length = 0;
+    let start = unsafe { ffi::lua_tolstring(state, index, &raw mut length) };
+    unsafe { std::slice::from_raw_parts(start.cast(), length) }
 }
 
 /// The results of a host function, which must return them at once.
@@ -388,7 +391,9 @@ impl Stack<'_> {
     }
 
     fn kind(&self, slot: Slot) -> c_int {
-        unsafe { ffi::lua_type(self.state, self.index(slot)) }
+        // Luau compares a positive index with the top itself.
+        let kind = (slot.0 > 0).then(|| unsafe { ffi::lua_type(self.state, slot.0) });
+        kind.filter(|kind| *kind != ffi::LUA_TNONE).expect("the slot was removed")
     }
 
     fn table(&self, slot: Slot) -> c_int {
@@ -398,12 +403,8 @@ impl Stack<'_> {
 
     /// A table that is below the values that are about to be stored in it.
     fn target(&self, slot: Slot, values: c_int) -> c_int {
-        assert!(slot.0 >= 1 && slot.0 + values <= self.top().0, "the slot was removed");
-        assert!(
-            unsafe { ffi::lua_type(self.state, slot.0) } == ffi::LUA_TTABLE,
-            "the slot holds no table"
-        );
-        slot.0
+        self.index(Slot(slot.0 + values));
+        self.table(slot)
     }
 
     fn reserve(&mut self, slots: c_int) {
@@ -424,14 +425,12 @@ impl Stack<'_> {
 
     /// The bytes of a string; `None` for any other value.
     pub(in crate::script) fn text(&self, slot: Slot) -> Option<&[u8]> {
-        unsafe { text_at(self.state, self.index(slot)) }
+        (self.kind(slot) == ffi::LUA_TSTRING).then(|| unsafe { string_at(self.state, slot.0) })
     }
 
     pub(in crate::script) fn peek(&self, slot: Slot) -> Peeked<'_> {
         match self.kind(slot) {
-            ffi::LUA_TSTRING => {
-                Peeked::Text(unsafe { text_at(self.state, slot.0) }.unwrap_or_default())
-            }
+            ffi::LUA_TSTRING => Peeked::Text(unsafe { string_at(self.state, slot.0) }),
             ffi::LUA_TNUMBER => Peeked::Number(unsafe { ffi::lua_tonumber(self.state, slot.0) }),
             ffi::LUA_TTABLE => Peeked::Table,
             _ => Peeked::Other,

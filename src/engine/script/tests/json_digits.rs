@@ -123,3 +123,21 @@ fn a_large_number_that_has_lost_nothing_can_be_written_back_in_strict_mode() {
         assert_eq!(world().prints(&source), "true", "{number}");
     }
 }
+
+#[test]
+fn a_decimal_is_encoded_with_the_shortest_text_of_its_float() {
+    let mut random = fastrand::Rng::with_seed(7);
+    let decimals = (0..20_000).map(|_| {
+        let max = 10_i64.pow(random.u32(1..=17));
+        random.i64(-max..=max) as f64 / 10_f64.powi(random.i32(0..=5))
+    });
+    let texts: Vec<_> = decimals
+        .filter(|number| number.abs() < 9e15 && *number != 0.0)
+        .map(kvdb_core::kv::number::float_text)
+        .collect();
+    for part in texts.chunks(1000) {
+        let list = part.join(",");
+        let printed = world().prints(&format!("kvdb.print(kvdb.json.encode({{{list}}}))"));
+        assert_eq!(printed, format!("[{list}]"));
+    }
+}

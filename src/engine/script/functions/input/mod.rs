@@ -6,22 +6,26 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use kvdb_core::error::Error;
-use mlua::{Function, Lua, LuaString, Table, Value, Variadic};
+use mlua::{Lua, LuaString, Table, Value, Variadic};
 use smallvec::SmallVec;
 
 use self::rule::{Given, Rule};
 use super::{json, json_origins, json_proxy};
-use crate::script::arguments::wrong_type;
+use crate::script::arguments::{lua_string, wrong_type};
 use crate::script::call::{HttpRequest, REMOTE_ADDR};
 use crate::script::host::Host;
 use crate::script::kind::CallKind;
 use crate::script::luau::binding::function;
-use crate::script::luau::fallible::without_memory_limit;
-use crate::script::luau::raw::{FIRST, with_stack};
+use crate::script::luau::budget::OrMessage;
+use crate::script::luau::raw::{Cursor, FIRST, SECOND, Stack, with_stack};
 use crate::script::luau::stack::raise;
 
 /// Maximum parameters of one declaration.
 const PARAMETERS_MAX: usize = 256;
+/// A result has room for this many from the start.
+const USUAL_PARAMETERS: usize = 4;
+/// The field of a result's metatable that holds its declaration.
+const DECLARATION: &str = "declared";
 
 /// Adds the function to `kvdb`.
 pub(super) fn register(
@@ -42,7 +46,12 @@ pub(super) fn register(
             Some(object) if rule::is_object(lua, object, &array_mt)? => Sources::of_object(object)?,
             Some(_) => return Err(reject(host, "the input must be an object".to_owned())),
         };
-        read(host, lua, &declaration, &sources, (&array_mt, &read_absent))
+        let (checked, result): (_, Value) =
+            with_stack(lua, (declaration, &read_absent), |stack| {
+                read(host, lua, &array_mt, &sources, stack)
+            })?;
+        checked.map_err(|problem| raise(lua, &format!("`kvdb.input`: {problem}")))?;
+        Ok(result)
     };
     kvdb.raw_set("input", function(lua, host, body)?)
 }
@@ -102,15 +111,17 @@ impl Sources {
     }
 
     /// All values that were given for a name.
-    fn values(&self, host: &Host, name: &LuaString) -> mlua::Result<SmallVec<[Given; 1]>> {
+    fn values(&self, host: &Host, lua: &Lua, name: &str) -> mlua::Result<SmallVec<[Given; 1]>> {
         let mut values = SmallVec::new();
         if let Some(request) = &self.request {
-            let name = name.to_str()?;
             host.budget.charge(request.fields.len())?;
-            let repeated = request.fields.iter().filter(|field| field.name == *name);
-            values.extend(repeated.map(|field| Given::Text(field.value.clone())));
-            if values.is_empty() {
-                values.extend(host.session()?.vars.get(&*name).cloned().map(Given::Text));
+            for field in request.fields.iter().filter(|field| field.name == name) {
+                values.push(Given::Text(field.value.clone()));
+            }
+            if values.is_empty()
+                && let Some(value) = host.session()?.vars.get(name)
+            {
+                values.push(Given::Text(value.clone()));
             }
             // A JSON string with `&` would otherwise supply parameters. The form's values follow those of the query.
             if self.is_also_form && !values.is_empty() {
@@ -125,10 +136,11 @@ impl Sources {
                 values.truncate(values.len().saturating_sub(in_form));
             }
         }
-        let value: Value =
-            self.object.as_ref().map_or(Ok(Value::Nil), |object| object.get(name))?;
+        let Some(object) = &self.object else { return Ok(values) };
+        let name = lua_string(lua, name)?;
+        let value: Value = object.get(&name)?;
         if !value.is_nil() {
-            let original = |texts| json_proxy::text_of(texts, &Value::String(name.clone()), &value);
+            let original = |texts| json_proxy::text_of(texts, &name, &value);
             let text = self.texts.as_ref().map(original).transpose()?.flatten();
             values.push(text.map_or(Given::Value(value), Given::LongNumber));
         }
@@ -136,53 +148,56 @@ impl Sources {
     }
 }
 
+/// Pushes the result, above the declaration and [`read_absent`]. Returns a message if the declaration is wrong.
 fn read(
     host: &Host,
     lua: &Lua,
-    declaration: &Table,
+    array_mt: &Table,
     sources: &Sources,
-    (array_mt, read_absent): (&Table, &Function),
-) -> mlua::Result<Table> {
-    let (mut found, mut problems, mut count) = (SmallVec::<[_; 8]>::new(), Vec::new(), 0);
-    declaration.for_each(|name: Value, declared: Value| {
+    stack: &mut Stack<'_>,
+) -> mlua::Result<OrMessage<()>> {
+    let (result, mut cursor) = (stack.push_record(USUAL_PARAMETERS), Cursor::default());
+    let (mut problems, mut count) = (Vec::new(), 0);
+    while let Some((key, declared)) = stack.push_next(FIRST, &mut cursor) {
         count += 1;
         host.budget.charge(1)?;
-        let wrong = |problem: &str| raise(lua, &format!("`kvdb.input`: {problem}"));
-        let name = match name {
+        let rule = Rule::parse(host, lua, array_mt, (stack, declared))?;
+        let name = match stack.text(key).map(str::from_utf8) {
             _ if count > PARAMETERS_MAX => {
-                return Err(wrong(&format!("it takes at most {PARAMETERS_MAX} parameters")));
+                return Ok(Err(format!("it takes at most {PARAMETERS_MAX} parameters")));
             }
-            Value::String(name) if name == REMOTE_ADDR && sources.request.is_some() => {
-                return Err(wrong("`remote_addr` is no parameter: read `kvdb.var.remote_addr`"));
+            Some(Ok(REMOTE_ADDR)) if sources.request.is_some() => {
+                return Ok(
+                    Err("`remote_addr` is no parameter: read `kvdb.var.remote_addr`".into()),
+                );
             }
-            Value::String(name) if name.to_str().is_ok_and(|name| name.len() <= 255) => name,
+            Some(Ok(name)) if name.len() <= 255 => name,
             _ => {
-                return Err(wrong(
-                    "each parameter needs a name and a type, as in `{user = \"string\"}`",
-                ));
+                let example = "as in `{user = \"string\"}`";
+                return Ok(Err(format!("each parameter needs a name and a type, {example}")));
             }
         };
-        let about = |problem: String| format!("`{}` {problem}", name.to_string_lossy());
-        let rule = Rule::parse(host, lua, array_mt, &declared)?
-            .map_err(|problem| wrong(&about(problem)))?;
-        match rule.apply(sources.values(host, &name)?)? {
-            Ok(Value::Nil) => {}
-            Ok(value) => found.push((name, value)),
-            Err(problem) => problems.push(about(problem)),
-        }
-        Ok(())
-    })?;
+        let value = match &rule {
+            Ok(rule) => rule.apply(sources.values(host, lua, name)?)?,
+            Err(problem) => return Ok(Err(format!("`{name}` {problem}"))),
+        };
+        let value = value.map_err(|problem| problems.push(format!("`{name}` {problem}")));
+        stack.remove_from(declared);
+        stack.push(&value.unwrap_or_default())?;
+        stack.pop_field(result);
+    }
     if !problems.is_empty() {
         problems.sort_unstable();
         return Err(reject(host, problems.join("\n")));
     }
-    without_memory_limit(lua, 64 * found.len(), || {
-        let (result, metatable) =
-            (lua.create_table_from(found)?, lua.create_table_with_capacity(1, 1)?);
-        metatable.raw_set(1, declaration)?;
-        metatable.raw_set("__index", read_absent)?;
-        result.set_metatable(Some(metatable)).map(|()| result)
-    })
+    let metatable = stack.push_record(2);
+    for (name, value) in [(DECLARATION, FIRST), ("__index", SECOND)] {
+        stack.push_text(name);
+        stack.push_copy(value);
+        stack.pop_field(metatable);
+    }
+    stack.pop_metatable(result);
+    Ok(Ok(()))
 }
 
 /// Ends the call as `kvdb.abort(400, message)` does.
@@ -199,7 +214,7 @@ fn read_absent(_: &Host, lua: &Lua, (result, name): (Table, Value)) -> mlua::Res
     let Some(text) = name.as_string().map(LuaString::to_string_lossy) else { return Ok(()) };
     let (is_declared, ()) = with_stack(lua, result, |stack| {
         let declaration =
-            stack.push_metatable(FIRST).map(|metatable| stack.push_item(metatable, 1));
+            stack.push_metatable(FIRST).map(|metatable| stack.push_field(metatable, DECLARATION));
         let declaration = declaration.filter(|slot| stack.is_table(*slot));
         let declared = declaration.map(|declaration| stack.push_field(declaration, &text));
         declared.map_or(Ok(false), |slot| stack.value(slot).map(|value| !value.is_nil()))

@@ -10,6 +10,7 @@ use crate::script::arguments::lua_string;
 use crate::script::host::Host;
 use crate::script::luau::budget::OrMessage;
 use crate::script::luau::fallible::{globals, has_metatable};
+use crate::script::luau::raw::{Cursor, Peeked, Slot, Stack};
 use crate::script::numbers::{self, compare, may_be_rounded};
 use crate::script::value::{self, unwrapped};
 
@@ -56,12 +57,11 @@ impl<'r> Rule<'r> {
         host: &'r Host,
         lua: &'r Lua,
         array_mt: &'r Table,
-        declared: &Value,
+        (stack, declared): (&mut Stack<'_>, Slot),
     ) -> mlua::Result<OrMessage<Self>> {
-        let name: Value =
-            declared.as_table().map_or_else(|| Ok(declared.clone()), |table| table.raw_get(1))?;
-        let name = name.as_string().map(LuaString::as_bytes);
-        let name = name.as_deref().unwrap_or_default();
+        let has_options = stack.is_table(declared);
+        let name = if has_options { stack.push_item(declared, 1) } else { declared };
+        let name = stack.text(name).unwrap_or_default();
         let kind = match name.strip_suffix(b"?").unwrap_or(name) {
             b"string" => Type::String,
             b"integer" => Type::Integer,
@@ -84,21 +84,27 @@ impl<'r> Rule<'r> {
             one_of,
             default,
         };
-        let Some(options) = declared.as_table() else { return Ok(Ok(rule)) };
-        let mut problem = None;
-        options.for_each(|name: Value, value: Value| {
-            problem = problem.take().or(rule.set_option(&name, value).err());
-            host.budget.charge(1)
-        })?;
-        Ok(problem.map_or(rule.check_options()?, Err).map(|()| rule))
+        if !has_options {
+            return Ok(Ok(rule));
+        }
+        let mut cursor = Cursor::default();
+        while let Some((name, value)) = stack.push_next(declared, &mut cursor) {
+            host.budget.charge(1)?;
+            if !matches!(stack.peek(name), Peeked::Number(1.0)) {
+                let value = stack.value(value)?;
+                if let Err(problem) = rule.set_option(stack.text(name).unwrap_or_default(), value) {
+                    return Ok(Err(problem));
+                }
+            }
+            stack.remove_from(name);
+        }
+        Ok(rule.check_options()?.map(|()| rule))
     }
 
-    fn set_option(&mut self, name: &Value, value: Value) -> OrMessage<()> {
-        let text = name.as_string().map(LuaString::as_bytes);
+    fn set_option(&mut self, name: &[u8], value: Value) -> OrMessage<()> {
         let has_size = !matches!(self.kind, Type::Boolean | Type::Object)
             && numbers::as_number(&value).is_some();
-        match (text.as_deref().unwrap_or_default(), value) {
-            (_, _) if name.as_integer() == Some(1) => {}
+        match (name, value) {
             (b"min", value) if has_size => self.min = value,
             (b"max", value) if has_size => self.max = value,
             (b"min" | b"max", _) => return Err("has a wrong `min` or `max`: they are numbers, and limit a string, a number or a list".to_owned()),
@@ -144,9 +150,10 @@ impl<'r> Rule<'r> {
             let Some(value) = self.convert(given)? else {
                 return Ok(Err(format!("must be {}", self.expected())));
             };
-            if *agreed.get_or_insert_with(|| value.clone()) != value {
+            if agreed.as_ref().is_some_and(|earlier| *earlier != value) {
                 return Ok(Err("is given more than once, with different values".to_owned()));
             }
+            agreed = Some(value);
         }
         Ok(match agreed.unwrap_or_default() {
             Value::Nil if self.is_optional || !self.default.is_nil() => Ok(self.fresh_default()?),
@@ -215,7 +222,9 @@ impl<'r> Rule<'r> {
             }
             // A form sends its blank fields too.
             (_, b"") => Some(Value::Nil),
-            (Type::String, _) if str::from_utf8(text).is_ok() => Some(lua_string(self.lua, text)?),
+            (Type::String, _) if text.is_ascii() || str::from_utf8(text).is_ok() => {
+                Some(lua_string(self.lua, text)?)
+            }
             (Type::Boolean, b"true" | b"1" | b"on") => Some(Value::Boolean(true)),
             (Type::Boolean, b"false" | b"0" | b"off") => Some(Value::Boolean(false)),
             // The functions of `math` take only floats.
@@ -255,7 +264,7 @@ impl<'r> Rule<'r> {
 
     /// Checks the options, for a value of the right type.
     fn check(&self, value: &Value) -> mlua::Result<OrMessage<()>> {
-        let count = |count: usize| Value::Number(count as f64);
+        let count = |count: usize| Value::Integer(count as i64);
         let (size, verb, unit) = match value {
             _ if self.min.is_nil() && self.max.is_nil() => (Value::Nil, "", ""),
             Value::String(text) => {
@@ -267,7 +276,7 @@ impl<'r> Rule<'r> {
         for (bound, beyond, word) in
             [(&self.min, Ordering::Less, "least"), (&self.max, Ordering::Greater, "most")]
         {
-            if compare(&size, bound) == Some(beyond) {
+            if !bound.is_nil() && compare(&size, bound) == Some(beyond) {
                 return Ok(Err(format!("must {verb} at {word} {}{unit}", self.shown(bound)?)));
             }
         }

@@ -1,0 +1,111 @@
+//! A transaction's lookups of scripts, the policy and the catalog of indexes. Most calls need them, so they are cached.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::call_cache::CallCache;
+use super::{Transaction, decode_cache};
+use crate::error::Result;
+use crate::kv::index::Catalog;
+use crate::kv::keyspace::{self, Row, Table};
+use crate::kv::limits::TRANSACTION_READS_MAX;
+use crate::kv::name::ScriptName;
+use crate::kv::policy::Policy;
+use crate::kv::record::Script;
+use crate::{encoding, version};
+
+impl Transaction {
+    /// Reads a script.
+    pub fn script(&mut self, name: &ScriptName) -> Result<Option<Arc<Script>>> {
+        if let Some(script) = self.call_cache().and_then(|setup| setup.script(name)) {
+            return self.count_read().map(|()| Some(script));
+        }
+        let Some(row) = self.row(&Row::script(name))? else { return Ok(None) };
+        let script = decode_cache::decode("script", row)?;
+        self.call_cache().into_iter().for_each(|setup| setup.add_script(name, &script));
+        Ok(Some(script))
+    }
+
+    /// The cache that this transaction shares with its neighbours, if there is one.
+    pub(in crate::kv) fn call_cache(&mut self) -> Option<&mut CallCache> {
+        self.overlay.setup.as_deref_mut()
+    }
+
+    /// Reads all scripts of the bucket.
+    pub fn scripts(&mut self) -> Result<Vec<(Bytes, Script)>> {
+        let decode =
+            |(name, value): (Bytes, Bytes)| Ok((name, encoding::decode("script", &value)?));
+        self.rows(Table::Script, b"")?.into_iter().map(decode).collect()
+    }
+
+    /// Reads all rows of a table with a prefix. Only for tables with few rows.
+    pub(in crate::kv) fn rows(
+        &mut self,
+        table: Table,
+        prefix: &[u8],
+    ) -> Result<Vec<(Bytes, Bytes)>> {
+        let end = keyspace::prefix_end(prefix);
+        let rows = self.merged(table, prefix, end.as_deref(), false);
+        let present = rows.take(TRANSACTION_READS_MAX).filter_map(|pair| match pair {
+            Ok((name, Some(value))) => Some(Ok((name, value))),
+            Ok((_, None)) => None,
+            Err(error) => Some(Err(error)),
+        });
+        present.collect()
+    }
+
+    /// Reads the bucket's policy.
+    pub fn policy(&mut self) -> Result<Arc<Policy>> {
+        if let Some(policy) = &self.policy {
+            return Ok(Arc::clone(policy));
+        }
+        if let Some(policy) = self.call_cache().and_then(|setup| setup.policy.clone()) {
+            return Ok(policy);
+        }
+        let policy = match self.uncounted(|txn| txn.row(&Row::policy()))? {
+            Some(bytes) => decode_cache::decode_with(bytes, Policy::decode)?,
+            None => Arc::default(),
+        };
+        self.call_cache().into_iter().for_each(|setup| setup.policy = Some(Arc::clone(&policy)));
+        Ok(Arc::clone(self.policy.insert(policy)))
+    }
+
+    /// Replaces the bucket's policy.
+    pub fn set_policy(&mut self, policy: &Policy) -> Result<()> {
+        self.policy = None;
+        let row = self.encode_policy(policy)?;
+        self.put_row(Row::policy(), Some(row))
+    }
+
+    /// Encodes a policy, if all members of the cluster can read it.
+    pub fn encode_policy(&mut self, policy: &Policy) -> Result<Bytes> {
+        if policy.strict.is_some() {
+            version::require(version::STRICT, self.cluster_version()?)?;
+        }
+        policy.encode().map(Into::into)
+    }
+
+    /// Returns true if the bucket is strict.
+    pub fn is_strict(&mut self) -> Result<bool> {
+        Ok(self.policy()?.strict.is_some())
+    }
+
+    /// Reads the catalog of indexes.
+    pub fn catalog(&mut self) -> Result<Option<Arc<Catalog>>> {
+        if let Some(catalog) = self.call_cache().and_then(|setup| setup.catalog.clone()) {
+            return Ok(catalog);
+        }
+        if self.catalog.is_none() {
+            let row = self.current(&Catalog::row())?;
+            self.catalog =
+                Some(row.map(|row| decode_cache::decode_with(row, Catalog::decode)).transpose()?);
+            self.overlay.setup.iter_mut().for_each(|setup| setup.catalog.clone_from(&self.catalog));
+        }
+        Ok(self.catalog.clone().flatten())
+    }
+
+    pub(in crate::kv) fn cache_catalog(&mut self, written: Arc<Catalog>) {
+        self.catalog = Some(Some(written));
+    }
+}
