@@ -6,7 +6,7 @@
 use kvdb_core::encoding;
 use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::keyspace::is_meta;
-use kvdb_core::kv::{BucketMeta, BucketName, Command, DIRECTORY, Effect, Row, Table};
+use kvdb_core::kv::{BucketMeta, BucketName, Command, DIRECTORY, Effect, Row};
 
 use super::catalog::{ADD_FIRST, Base, Read};
 use super::parts::Rows;
@@ -156,7 +156,7 @@ fn begins_later(
 
 /// The revision before a bucket's deletion, if a base has recorded it.
 async fn deleted_in(from: &Store, base: &Base, bucket: &BucketName) -> Read<Option<u64>> {
-    let wanted = Row::named(Table::LastRevision, bucket.as_str()).encode(DIRECTORY);
+    let wanted = Row::last_revision(bucket.as_str()).encode(DIRECTORY);
     for number in 1..=base.manifest.parts.len() {
         let Rows(rows) = base.read(from, number).await?;
         match rows.iter().find(|(key, _)| **key >= *wanted) {

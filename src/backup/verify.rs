@@ -192,7 +192,7 @@ impl<'v> Verifier<'v> {
 
     async fn log(&mut self, base: &Base, ranges: Vec<Range>) -> Read<()> {
         let mut log = base.read_log(self.store, ranges);
-        while let Some((range, _)) = log.try_next().await? {
+        while let Some((range, _)) = log.try_next().await.map_err(|own| unless_newer(base, own))? {
             self.count(range.bytes).await;
         }
         Ok(())
@@ -204,7 +204,7 @@ impl<'v> Verifier<'v> {
         for (number, part) in (1..).zip(&base.manifest.parts) {
             totals
                 .add(&base.read(self.store, number).await?)
-                .map_err(|error| blame(&base.name, error))?;
+                .map_err(|error| unless_newer(base, blame(&base.name, error)))?;
             self.count(part.bytes).await;
         }
         totals.check(base)
@@ -218,6 +218,12 @@ impl<'v> Verifier<'v> {
             tokio::time::sleep(pause).await;
         }
     }
+}
+
+/// A newer release may have rows and commands that this one cannot read. That is no reason to mark its backup as corrupt.
+fn unless_newer(base: &Base, error: ReadError) -> ReadError {
+    kvdb_core::version::check_known(base.manifest.cluster_version)
+        .map_or_else(Into::into, |()| error)
 }
 
 /// For each bucket, the totals in its meta row and those of its rows.

@@ -107,7 +107,7 @@ fn create_bucket(
 ) -> Result<u64> {
     // The revisions of a deleted bucket must not repeat. Before cluster version 7, its deletion raised the directory instead.
     let (id, mut revision) = (BucketId(index), index.max(directory.revision));
-    let row = Row::named(Table::LastRevision, name.as_str());
+    let row = Row::last_revision(name.as_str());
     if let Some(last) = store::row(store, DIRECTORY, &row)? {
         revision = revision.max(encoding::decode::<u64>("last revision", &last)? + 1);
         write_rows(store, DIRECTORY, directory, &[Write { row, value: None }])?;
@@ -177,7 +177,7 @@ fn delete_bucket(
         if store::cluster_version(store)? < version::LAST_REVISIONS {
             directory.revision = directory.revision.max(meta.revision);
         } else if meta.revision > index {
-            let row = Row::named(Table::LastRevision, &meta.name);
+            let row = Row::last_revision(&meta.name);
             let value = Some(encoding::encode(&meta.revision)?.into());
             write_rows(store, DIRECTORY, &mut directory, &[Write { row, value }])?;
         }

@@ -37,7 +37,7 @@ pub enum Table {
     Key = 1,
     /// Script name to `Script`: the version that calls run.
     Script = 2,
-    /// One row with an empty name: the `Policy`.
+    /// One row with an empty name: the `Policy`. The directory has [`Row::last_revision`] here.
     Policy = 3,
     /// In the directory: bucket name to bucket number.
     Bucket = 4,
@@ -82,8 +82,6 @@ pub enum Table {
     Unserved = 23,
     /// In the directory: the birth of a bucket that has left and whose name is free, to its next URLs. Since cluster version 6.
     Forgotten = 24,
-    /// In the directory: the name of a deleted bucket that was ahead of the log, to its last revision. Since cluster version 7.
-    LastRevision = 25,
 }
 
 impl Table {
@@ -91,12 +89,7 @@ impl Table {
     pub fn is_of_directory(self) -> bool {
         matches!(
             self,
-            Table::Bucket
-                | Table::Node
-                | Table::Host
-                | Table::Unserved
-                | Table::Forgotten
-                | Table::LastRevision
+            Table::Bucket | Table::Node | Table::Host | Table::Unserved | Table::Forgotten
         )
     }
 
@@ -126,7 +119,6 @@ impl Table {
             22 => Table::Migration,
             23 => Table::Unserved,
             24 => Table::Forgotten,
-            25 => Table::LastRevision,
             other => return Err(Error::corrupt("row key", format!("table {other}"))),
         })
     }
@@ -176,6 +168,12 @@ impl Row {
     /// version 1 keep it with the others.
     pub fn cluster_version() -> Self {
         Row::node(0)
+    }
+
+    /// The directory's row for a deleted bucket that was ahead of the log. It has no table of its own, because `backup verify`
+    /// of earlier releases would mark a backup with an unknown table as corrupt.
+    pub fn last_revision(bucket: &str) -> Self {
+        Row::named(Table::Policy, bucket)
     }
 
     /// The row that lists another row under its expiry time.

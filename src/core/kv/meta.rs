@@ -128,7 +128,6 @@ impl Counts {
             | Table::Migration
             | Table::Unserved
             | Table::Forgotten
-            | Table::LastRevision
             | Table::Scheduler => return,
         };
         *count = op(*count, 1);

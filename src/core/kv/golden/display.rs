@@ -40,7 +40,6 @@ pub fn show_name(row: &Row) -> String {
         | Table::Migration
         | Table::Unserved
         | Table::Forgotten
-        | Table::LastRevision
         | Table::Scheduler => format!("{:?}:{name}", row.table).to_lowercase(),
         Table::Idempotency => format!("recorded:{name}"),
         Table::ScriptVersion => match row.name.rsplit_once_zero() {
@@ -104,7 +103,6 @@ pub(super) fn show_row(row: &Row, value: &Bytes) -> Result<String> {
         | Table::Migration
         | Table::Unserved
         | Table::Forgotten
-        | Table::LastRevision
         | Table::Scheduler => {
             format!("{name}\n")
         }

@@ -168,6 +168,10 @@ async fn commands_work(old: &Release) {
     for (action, body) in [(&*nack, ""), ("push", "after"), ("push?delay=999", "delayed")] {
         queue(cluster, "shop", action, body).await;
     }
+    // The directory keeps this bucket's last revision, and the backup has that row.
+    cluster.create_bucket(1, "gone", "").await;
+    cluster.http.post(cluster.at(1, "/-/buckets/gone/revision?above=9999"), "").expect(200).await;
+    cluster.http.call("DELETE", cluster.at(1, "/gone/")).expect(200).await;
     shell.work();
     assert_eq!(shell.ok("lock shop deploy -- echo locked"), "locked\n");
     check_jobs(cluster, "imported").await;
