@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cluster_tests::cluster::Cluster;
 use cluster_tests::counter::Counter;
-use cluster_tests::launch::{CLUSTER_SECRET, Launch};
+use cluster_tests::launch::{ADMIN_KEY, CLUSTER_SECRET, Launch};
 use cluster_tests::scenario::Scenario;
 use cluster_tests::wait::{self, holds};
 
@@ -85,6 +85,27 @@ async fn a_node_that_waits_for_its_id_can_be_stopped() {
     scenario.phase("SIGTERM");
     let exit = cluster.stop(1).await;
     assert!(exit.success(), "{exit}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_majority_on_empty_disks_denies_no_bucket_and_names_the_guide() {
+    let scenario = Scenario::begin("empty-majority");
+    let mut cluster = Launch::of(3).start(&scenario).await;
+    cluster.create_bucket(1, "kept", "").await;
+    cluster.kill_all(&[1, 2, 3]);
+    for id in [1, 2] {
+        cluster.wipe(id);
+    }
+    [3, 1, 2].into_iter().for_each(|id| cluster.restart(id));
+    for (id, path) in [(1, "/readyz?writes"), (1, "/kept/k"), (3, "/-/cluster")] {
+        wait::until("the node to name the guide", PATIENCE, async || {
+            let said = cluster.http.get(cluster.at(id, path)).bearer(ADMIN_KEY).send().await;
+            let said = said.map(|reply| reply.text()).unwrap_or_default();
+            holds(said.contains("guides/recovery.md"), || format!("{path}: {said}"))
+        })
+        .await;
+    }
+    cluster.http.get(cluster.at(1, "/kept/k?consistency=stale")).expect(503).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

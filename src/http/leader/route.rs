@@ -71,7 +71,8 @@ impl LeaderRetry {
             return Err(failure);
         }
         if Instant::now() >= self.deadline {
-            let waited = "an election is in progress; retry";
+            let waited = "an election is in progress; retry. If that lasts, run `kvdb status`. If most nodes have lost their data, \
+                see docs/guides/recovery.md";
             return Err(Error::NoLeader(waited.to_owned()).into());
         }
         tokio::time::sleep(RETRY_PAUSE).await;

@@ -163,7 +163,10 @@ impl Group {
 
     /// Takes this node's own view of a bucket, and returns how long ago it was last known to be up to date.
     pub fn read_stale(&self, bucket: &BucketName) -> Result<(Transaction, Duration)> {
-        let missing = || Error::not_found(Missing::Bucket, bucket.as_str());
+        let missing = || match self.0.raft.members().is_empty() {
+            true => Error::NoLeader("this node has not received the cluster's data yet".to_owned()),
+            false => Error::not_found(Missing::Bucket, bucket.as_str()),
+        };
         self.0.raft.note_read();
         // The age comes first: an answer that arrives after the view says nothing about it.
         let (age, view) = (self.0.raft.state_age(), self.0.state.view());

@@ -87,7 +87,7 @@ impl Member {
             return vec![problem(
                 CannotStore,
                 "silent",
-                "does not respond: start it, or check the network",
+                "does not respond: start it, or check the network; if it has lost its data, see docs/guides/recovery.md",
             )];
         }
         let receives =
