@@ -77,6 +77,17 @@ const MISTAKES: &[(&str, &str)] = &[
     ),
     ("if not kvdb.delete('c') then end", "kvdb.delete('c'): a write returns"),
     ("local ok, err = kvdb.set('k', 1)", "kvdb.set('k', 1): a write returns"),
+    ("local ok = kvdb.set('k', 1)", "kvdb.set('k', 1): a write returns"),
+    ("assert(kvdb.set('k', 1))", "kvdb.set('k', 1): a write returns"),
+    ("if kvdb.json.set('k', 1) then end", "kvdb.json.set('k', 1): a write returns"),
+    (
+        "local o = {if_absent = true} local err = kvdb.set('k', 1, o)",
+        "kvdb.set('k', 1, o): in a strict",
+    ),
+    ("local u = kvdb.get('u') or kvdb.abort(404) print(u.a)", "kvdb.get('u'): `kvdb.get` returns"),
+    ("local u = assert(kvdb.get('u'), 'no') print(u.a)", "kvdb.get('u'): `kvdb.get` returns"),
+    ("local u, _, err = kvdb.get('u') print(u['a'])", "kvdb.get('u'): `kvdb.get` returns"),
+    ("print(kvdb.get('u').banned)", "kvdb.get('u'): `kvdb.get` returns"),
     ("local v, err = kvdb.get('k')", "kvdb.get('k'): the second result"),
     ("local u = kvdb.get('u') if u.banned then end", "kvdb.get('u'): `kvdb.get` returns a string"),
 ];
@@ -112,6 +123,9 @@ fn idioms_are_no_mistakes() {
         "kvdb.key('a', (('b'):gsub('b', 'c'))) kvdb.key(('b'):gsub('b', 'c'), 1) kvdb.key('a' .. ('b'):gsub('b', 'c'))",
         "local err = kvdb.set('k', 1) assert(not kvdb.set('k', 1, {if_absent = true})) local v, info, e = kvdb.get('k')",
         "local u = kvdb.get('u') u = kvdb.json.decode(u) print(u.name) local s = kvdb.get('s') print(s:upper(), u.s.x)",
+        "local ok = kvdb.set('k', 1) == nil assert(kvdb.set('k', 1) == nil) print({a = 1, ok = kvdb.set('k', 1)})",
+        "local o = {ttl = 1} local c = {if_absent = true} local err = kvdb.set('k', 1, o) local r = kvdb.json.get('r') print(r.a)",
+        "local u = kvdb.get('u') or {} print(u.a) local s = assert(kvdb.get('s')) print(s:len(), s .. 'x')",
         "local i = kvdb.index('i') i:list({assert(kvdb.var.org)}) i:list('a', {cursor = kvdb.var.cursor})",
     ] {
         assert_eq!(findings(source), [""; 0], "{source}");

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::lint::Finding;
 use super::mistakes::{is_error_name, is_exempt, is_ours, likely_mistakes};
 use crate::script::luau::calls::{Call, callee, calls};
-use crate::script::luau::lexer::Token::{Sign, Word};
+use crate::script::luau::lexer::Token::{Sign, Text, Word};
 use crate::script::luau::lexer::{Located, line_finder, tokens};
 
 /// The options without which a call does more than it was meant to.
@@ -239,91 +239,131 @@ impl Code<'_> {
 
     fn check_results(&self, call: Call) -> Option<Finding> {
         let (name, after) = (callee(self.tokens, call.open)?, self.tokens.get(call.close + 1..)?);
-        if name == "gsub" || (name == "assert" && call.arguments > 1) {
-            let is_parts = |open| {
-                self.is_filter(open)
-                    || (is_ours(self.tokens, open) && callee(self.tokens, open) == Some("key"))
-            };
-            let is_last =
-                matches!(after, [(_, Sign(")" | "}")), ..]) && call.around.is_some_and(is_parts);
-            // An operator before the call drops its further results.
-            let item = self
-                .tokens
-                .get(call.around? + 1..call.open)?
-                .rsplit(|(_, token)| *token == Sign(","))
-                .next()?;
-            let has_operator = item
-                .iter()
-                .any(|(_, token)| matches!(token, Sign(".." | "=") | Word("or" | "and")));
-            return self
-                .finding(call.open - 1, call.close, SPILL)
-                .filter(|_| is_last && !has_operator);
-        }
-        let [before @ .., (_, Word("kvdb")), (_, Sign(".")), _] = self.tokens.get(..call.open)?
-        else {
-            return None;
-        };
-        let has_condition = || {
-            let arguments = self.tokens.get(call.open..call.close).unwrap_or_default();
-            arguments
-                .iter()
-                .take(LOOK_AHEAD)
-                .any(|(_, token)| matches!(token, Word("if_absent" | "if_version")))
-        };
-        let is_tested = matches!(
-            before,
-            [.., (_, Word("if" | "elseif"))] | [.., (_, Word("if" | "elseif")), (_, Word("not"))]
-        );
-        let message = match (name, before) {
-            ("set" | "delete", [.., (_, Word("local")), _, (_, Sign(",")), _, (_, Sign("="))])
-                if !matches!(after, [(_, Sign(",")), ..]) =>
-            {
-                WRITE
+        let (before, is_raw) = match self.tokens.get(..call.open)? {
+            _ if name == "gsub" || (name == "assert" && call.arguments > 1) => {
+                return self.check_spill(call, after);
             }
-            ("set" | "delete", _)
-                if is_tested && matches!(after, [(_, Word("then" | "and" | "or")), ..]) =>
-            {
-                WRITE
-            }
-            ("set" | "delete" | "incr", [.., (_, Word(name)), (_, Sign("="))])
-                if *name != "_" && is_error_name(name) && has_condition() =>
+            [before @ .., (_, Word("kvdb")), (_, Sign(".")), _] => (before, true),
+            [before @ .., (_, Word("kvdb")), _, (_, Word("json")), _, _] => (before, false),
+            _ => return None,
+        };
+        let names = assigned_names(before, after);
+        let message = match (name, names.as_slice()) {
+            ("set" | "delete", _) if tests_for_success(before, &names, after) => WRITE,
+            ("set" | "delete" | "incr", [.., error])
+                if is_raw && *error != "_" && is_error_name(error) && self.has_condition(call) =>
             {
                 CONDITION
             }
-            ("set", [.., (_, Word("duplicate")), (_, Sign("("))]) => CONDITION,
-            (
-                "get",
-                [.., (_, Word("local")), _, (_, Sign(",")), (_, Word(second)), (_, Sign("="))],
-            ) if *second != "_"
-                && is_error_name(second)
-                && !matches!(after, [(_, Sign(",")), ..]) =>
-            {
-                INFO
+            ("set", _) if matches!(before, [.., (_, Word("duplicate")), (_, Sign("("))]) => {
+                CONDITION
             }
-            ("get", [.., (_, Word("local")), (_, Word(name)), (_, Sign("="))])
-                if has_field_read(self.tokens.get(call.close..)?, name) =>
-            {
-                FIELD
-            }
+            ("get", [_, second]) if is_raw && *second != "_" && is_error_name(second) => INFO,
+            ("get", _) if is_raw && has_field_read(before, after) => FIELD,
             _ => return None,
         };
         self.finding(before.len(), call.close, message)
     }
+
+    fn check_spill(&self, call: Call, after: &[Located<'_>]) -> Option<Finding> {
+        let is_parts = |open| {
+            self.is_filter(open)
+                || (is_ours(self.tokens, open) && callee(self.tokens, open) == Some("key"))
+        };
+        let is_last =
+            matches!(after, [(_, Sign(")" | "}")), ..]) && call.around.is_some_and(is_parts);
+        // An operator before the call drops its further results.
+        let item = self.tokens.get(call.around? + 1..call.open)?;
+        let item = item.rsplit(|(_, token)| *token == Sign(",")).next()?;
+        let has_operator =
+            item.iter().any(|(_, token)| matches!(token, Sign(".." | "=") | Word("or" | "and")));
+        self.finding(call.open - 1, call.close, SPILL).filter(|_| is_last && !has_operator)
+    }
+
+    /// Returns true if a call's options have a condition, also if a variable holds them.
+    fn has_condition(&self, call: Call) -> bool {
+        let is_in = |tokens: &[Located<'_>]| {
+            let options = tokens.iter().take(LOOK_AHEAD).map(|(_, token)| token);
+            options
+                .take_while(|token| **token != Sign("}"))
+                .any(|token| matches!(token, Word("if_absent" | "if_version")))
+        };
+        let earlier = call.open.saturating_sub(LOOK_AHEAD)..call.open;
+        match self.tokens.get(call.open..call.close).unwrap_or_default() {
+            [.., (_, Sign(",")), (_, Word(variable))] => {
+                earlier.rev().find_map(|at| match self.tokens.split_at(at).1 {
+                    [(_, Word(own)), (_, Sign("=")), rest @ ..] if own == variable => {
+                        Some(matches!(rest, [(_, Sign("{")), ..]) && is_in(rest))
+                    }
+                    _ => None,
+                }) == Some(true)
+            }
+            arguments => arguments.split(|(_, token)| *token == Sign("}")).take(8).any(is_in),
+        }
+    }
 }
 
-/// Returns true if the next use of a name as more than a value reads one of its fields. The tokens begin at the end of its call.
-fn has_field_read(following: &[Located<'_>], name: &str) -> bool {
-    let uses = following.windows(4).take(LOOK_AHEAD / 4).find_map(|tokens| match tokens {
-        [(_, Sign("." | ":")), ..] => None,
-        [_, (_, Word("function" | "for")), ..] => Some(false),
-        [_, (_, Word(own)), (_, Sign(".")), _] if *own == name => Some(true),
-        [_, (_, Word(own)), (_, Sign("=")), (_, next)] if *own == name && *next != Sign("=") => {
-            Some(false)
+/// The variables that get the results of a call between these tokens.
+fn assigned_names<'s>(before: &[Located<'s>], after: &[Located<'_>]) -> Vec<&'s str> {
+    let ([rest @ .., (_, Sign("="))], false) = (before, matches!(after, [(_, Sign(",")), ..]))
+    else {
+        return Vec::new();
+    };
+    let (mut rest, mut names) = (rest, Vec::new());
+    while let [earlier @ .., (_, Word(name))] = rest {
+        names.insert(0, *name);
+        match earlier {
+            [earlier @ .., (_, Sign(","))] if names.len() < 8 => rest = earlier,
+            // These are fields of a table.
+            [.., (_, Sign("." | "{" | "="))] => return Vec::new(),
+            _ => break,
         }
-        [(_, Word("local")), (_, Word(own)), ..] if *own == name => Some(false),
+    }
+    names
+}
+
+/// Returns true if a write's result is taken for its success.
+fn tests_for_success(before: &[Located<'_>], names: &[&str], after: &[Located<'_>]) -> bool {
+    match (before, after) {
+        ([.., (_, Word("assert")), (_, Sign("("))], [(_, Sign(")" | ",")), ..]) => true,
+        (
+            [.., (_, Word("if" | "elseif"))] | [.., (_, Word("if" | "elseif")), (_, Word("not"))],
+            [(_, Word("then" | "and" | "or")), ..],
+        ) => true,
+        (_, [(_, Sign("=" | "~")), ..]) => false,
+        _ => matches!(names, [_, _] | ["ok" | "success" | "done" | "acquired"]),
+    }
+}
+
+/// Returns true if the code reads a field of the result of a call between these tokens: at once, or at the next use of its variable
+/// as more than a value.
+fn has_field_read(before: &[Located<'_>], after: &[Located<'_>]) -> bool {
+    let is_field = |tokens: &[Located<'_>]| {
+        matches!(tokens, [(_, Sign(".")), ..] | [(_, Sign("[")), (_, Text(_)), ..])
+    };
+    let names = match (before, after) {
+        _ if is_field(after) => return true,
+        ([before @ .., (_, Word("assert")), (_, Sign("("))], _) => assigned_names(before, &[]),
+        // These calls never return.
+        (_, [(_, Word("or")), (_, Word("error")), ..])
+        | (_, [(_, Word("or")), _, _, (_, Word("abort" | "respond" | "exit")), ..]) => {
+            assigned_names(before, after)
+        }
+        (_, [(_, Word("and" | "or")), ..]) => return false,
+        _ => assigned_names(before, after),
+    };
+    let Some(name) = names.first() else { return false };
+    let uses = (0..after.len().min(LOOK_AHEAD / 4)).find_map(|at| match after.split_at(at) {
+        ([.., (_, Sign("." | ":"))], _) => None,
+        (_, [(_, Word("function" | "for")), ..]) => Some(false),
+        (earlier, [(_, Word(own)), rest @ ..]) if own == name => match (earlier, rest) {
+            ([.., (_, Word("local"))], _) => Some(false),
+            (_, [(_, Sign("=")), (_, next), ..]) if *next != Sign("=") => Some(false),
+            _ => is_field(rest).then_some(true),
+        },
         _ => None,
     });
-    uses == Some(true) && !matches!(following, [_, (_, Word("and" | "or")), ..])
+    uses == Some(true)
 }
 
 /// Describes each likely mistake and hazard in a source with its line.
