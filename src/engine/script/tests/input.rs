@@ -75,13 +75,11 @@ fn each_type_is_read_alike_from_each_source() {
                 }
                 if source != "table" && !matches!(kind, "list" | "object") {
                     assert_eq!(read(&[valid, valid]), valid, "{context}");
-                    for second in [other, "\"\""] {
-                        assert_eq!(
-                            read(&[valid, second]),
-                            "`p` is given more than once, with different values",
-                            "{context}"
-                        );
-                    }
+                    assert_eq!([read(&[valid, "\"\""]), read(&["\"\"", valid])], [valid; 2]);
+                    let disagree = "`p` is given more than once, with different values";
+                    assert_eq!(read(&[valid, other]), disagree, "{context}");
+                } else if source != "table" {
+                    assert_eq!(read(&[other, other]), "`p` is given more than once", "{context}");
                 }
             }
         }
@@ -140,7 +138,7 @@ fn a_body_is_json_by_its_type_or_by_its_start() {
         ("application/json", "", "nil"),
         ("text/plain", "a", "nil"),
         ("application/octet-stream", "{\"a\": \"x\"}", "nil"),
-        ("application/json", "{\"a\": 7}", "`a` must be a valid string"),
+        ("application/json", "{\"a\": 7}", "`a` must be a string, in UTF-8"),
         ("application/json", "[]", "the body must be a JSON object"),
         ("application/json", "{\"a\"", "the body is not JSON"),
     ] {
@@ -162,6 +160,13 @@ fn the_text_in_a_json_body_supplies_no_parameter() {
         world.request.body = body.into();
         assert_eq!(world.prints(source), admin);
     }
+}
+
+#[test]
+fn a_result_and_a_stored_record_can_be_sources() {
+    let source = "local first = kvdb.input({tags = 'list'}, kvdb.json.get('k'))
+        kvdb.print(kvdb.json.encode(kvdb.input({tags = 'list', z = 'string?'}, first)))";
+    assert_eq!(world().with("k", r#"{"tags": {}}"#).prints(source), r#"{"tags":[]}"#);
 }
 
 #[test]
@@ -187,7 +192,6 @@ fn a_wrong_declaration_and_an_undeclared_field_are_errors_of_the_script() {
         ("{a = {'boolean', max = 1}}", "wrong `min`"),
         ("{a = {'integer', min = 2, max = 1}}", "above its `max`"),
         ("{a = {'integer', pattern = '%d'}}", "wrong `pattern`"),
-        ("{a = {'string', pattern = '[', default = 'a'}}", "malformed pattern"),
         ("{a = {'string', one_of = {}}}", "wrong `one_of`"),
         ("{a = {'integer', one_of = {'1'}}}", "another type"),
         ("{a = {'integer', default = '1'}}", "another type"),
@@ -196,6 +200,14 @@ fn a_wrong_declaration_and_an_undeclared_field_are_errors_of_the_script() {
     ] {
         let message = world().fails(&format!("kvdb.input({declaration})"));
         assert!(message.contains(part), "{declaration}: {message}");
+    }
+    let with_pattern =
+        |pattern| format!("kvdb.input({{a = {{'string?', pattern = '{pattern}'}}}})");
+    for pattern in ["[", "a[^]", "a[%]", "%d+%", "a(b", "a)(", "a%b("] {
+        assert!(world().fails(&with_pattern(pattern)).contains("wrong `pattern`"), "{pattern}");
+    }
+    for pattern in ["", "]", "[]]", "[^]]", "[(%]]", "%(%%", "%b(]", "(a(b))", "%f[%w]a", "[%b]"] {
+        assert_eq!(world().prints(&with_pattern(pattern)), "", "{pattern}");
     }
     let message =
         world().fails("local input = kvdb.input({a = 'string?'}) print(input.a, input.b)");

@@ -17,7 +17,7 @@ use crate::script::host::Host;
 use crate::script::kind::CallKind;
 use crate::script::luau::binding::function;
 use crate::script::luau::budget::OrMessage;
-use crate::script::luau::raw::{Cursor, FIRST, SECOND, Stack, with_stack};
+use crate::script::luau::raw::{Cursor, FIRST, SECOND, Slot, Stack, with_stack};
 use crate::script::luau::stack::raise;
 
 /// Maximum parameters of one declaration.
@@ -25,7 +25,7 @@ const PARAMETERS_MAX: usize = 256;
 /// A result has room for this many from the start.
 const USUAL_PARAMETERS: usize = 4;
 /// The field of a result's metatable that holds its declaration.
-const DECLARATION: &str = "declared";
+const DECLARATION: &str = "__declared";
 
 /// Adds the function to `kvdb`.
 pub(super) fn register(
@@ -43,7 +43,9 @@ pub(super) fn register(
         let sources = match rest.first() {
             None => Sources::of_request(host, lua, &array_mt)?,
             Some(Value::Nil) => Sources::default(),
-            Some(object) if rule::is_object(lua, object, &array_mt)? => Sources::of_object(object)?,
+            Some(object) if rule::is_object(lua, object, &array_mt)? => {
+                Sources::of_object(lua, object)?
+            }
             Some(_) => return Err(reject(host, "the input must be an object".to_owned())),
         };
         let (checked, result): (_, Value) =
@@ -65,15 +67,20 @@ struct Sources {
     object: Option<Table>,
     /// The original texts of the object's long numbers.
     texts: Option<Table>,
+    /// True if the object is an earlier result, in which an absent field would raise an error.
+    is_result: bool,
 }
 
 impl Sources {
-    fn of_object(object: &Value) -> mlua::Result<Self> {
+    fn of_object(lua: &Lua, object: &Value) -> mlua::Result<Self> {
         let (object, texts) = match json_proxy::open(object)? {
             Some((fields, texts)) => (Some(fields), texts),
             None => (object.as_table().cloned(), None),
         };
-        Ok(Sources { object, texts, ..Sources::default() })
+        let (is_result, ()) = with_stack(lua, object.clone(), |stack| {
+            Ok(stack.is_table(FIRST) && declaration(stack).is_some())
+        })?;
+        Ok(Sources { object, texts, is_result, ..Sources::default() })
     }
 
     fn of_request(host: &Host, lua: &Lua, array_mt: &Table) -> mlua::Result<Self> {
@@ -102,7 +109,7 @@ impl Sources {
         {
             None => Sources::default(),
             Some(Ok(object)) if rule::is_object(lua, &object, array_mt)? => {
-                Sources::of_object(&object)?
+                Sources::of_object(lua, &object)?
             }
             Some(Ok(_)) => return Err(reject(host, "the body must be a JSON object".to_owned())),
             Some(Err(error)) => return Err(reject(host, format!("the body is not JSON: {error}"))),
@@ -131,14 +138,20 @@ impl Sources {
                     .split(|byte| *byte == b'&')
                     .filter_map(|pair| pair.split(|byte| *byte == b'=').next());
                 let in_form = names
-                    .filter(|own| percent_encoding::percent_decode(own).eq(name.bytes()))
+                    .filter(|own| {
+                        let spaced: Vec<_> = own
+                            .iter()
+                            .map(|byte| if *byte == b'+' { b' ' } else { *byte })
+                            .collect();
+                        percent_encoding::percent_decode(&spaced).eq(name.bytes())
+                    })
                     .count();
                 values.truncate(values.len().saturating_sub(in_form));
             }
         }
         let Some(object) = &self.object else { return Ok(values) };
         let name = lua_string(lua, name)?;
-        let value: Value = object.get(&name)?;
+        let value: Value = if self.is_result { object.raw_get(&name) } else { object.get(&name) }?;
         if !value.is_nil() {
             let original = |texts| json_proxy::text_of(texts, &name, &value);
             let text = self.texts.as_ref().map(original).transpose()?.flatten();
@@ -209,14 +222,17 @@ fn reject(host: &Host, message: String) -> mlua::Error {
     host.budget.stop()
 }
 
+/// Pushes the declaration of the first argument, if that is a result.
+fn declaration(stack: &mut Stack<'_>) -> Option<Slot> {
+    let metatable = stack.push_metatable(FIRST)?;
+    Some(stack.push_field(metatable, DECLARATION)).filter(|slot| stack.is_table(*slot))
+}
+
 /// Reads a field that a result does not have. That is nil for an optional parameter, and otherwise a misspelled name.
 fn read_absent(_: &Host, lua: &Lua, (result, name): (Table, Value)) -> mlua::Result<()> {
     let Some(text) = name.as_string().map(LuaString::to_string_lossy) else { return Ok(()) };
     let (is_declared, ()) = with_stack(lua, result, |stack| {
-        let declaration =
-            stack.push_metatable(FIRST).map(|metatable| stack.push_field(metatable, DECLARATION));
-        let declaration = declaration.filter(|slot| stack.is_table(*slot));
-        let declared = declaration.map(|declaration| stack.push_field(declaration, &text));
+        let declared = declaration(stack).map(|own| stack.push_field(own, &text));
         declared.map_or(Ok(false), |slot| stack.value(slot).map(|value| !value.is_nil()))
     })?;
     match is_declared {

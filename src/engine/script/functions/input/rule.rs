@@ -108,8 +108,8 @@ impl<'r> Rule<'r> {
             (b"min", value) if has_size => self.min = value,
             (b"max", value) if has_size => self.max = value,
             (b"min" | b"max", _) => return Err("has a wrong `min` or `max`: they are numbers, and limit a string, a number or a list".to_owned()),
-            (b"pattern", Value::String(pattern)) if self.kind == Type::String => self.pattern = Some(pattern),
-            (b"pattern", _) => return Err("has a wrong `pattern`: it is a Lua pattern for a string".to_owned()),
+            (b"pattern", Value::String(pattern)) if self.kind == Type::String && is_pattern(&pattern.as_bytes()) => self.pattern = Some(pattern),
+            (b"pattern", _) => return Err("has a wrong `pattern`: it is a well-formed Lua pattern for a string".to_owned()),
             (b"one_of", Value::Table(list)) if list.raw_len() > 0 && !matches!(self.kind, Type::List | Type::Object) => self.one_of = Some(list),
             (b"one_of", _) => return Err("has a wrong `one_of`: it is a list of strings, numbers or booleans".to_owned()),
             (b"default", value) => self.default = value,
@@ -150,25 +150,35 @@ impl<'r> Rule<'r> {
             let Some(value) = self.convert(given)? else {
                 return Ok(Err(format!("must be {}", self.expected())));
             };
+            if value.is_nil() {
+                continue;
+            }
             if agreed.as_ref().is_some_and(|earlier| *earlier != value) {
-                return Ok(Err("is given more than once, with different values".to_owned()));
+                let how = if value.is_table() { "" } else { ", with different values" };
+                return Ok(Err(format!("is given more than once{how}")));
             }
             agreed = Some(value);
         }
         Ok(match agreed.unwrap_or_default() {
-            Value::Nil if self.is_optional || !self.default.is_nil() => Ok(self.fresh_default()?),
+            Value::Nil if self.is_optional || !self.default.is_nil() => {
+                Ok(self.copy_of(&self.default)?)
+            }
             Value::Nil => Err("is missing".to_owned()),
+            Value::Table(list) if self.kind == Type::List && list.is_empty() => {
+                let list = self.copy_of(&Value::Table(list))?;
+                self.check(&list)?.map(|()| list)
+            }
             value => self.check(&value)?.map(|()| value),
         })
     }
 
-    /// Copies a table, so that a script that adds to it does not change its declaration. An empty list is encoded as `[]`.
-    fn fresh_default(&self) -> mlua::Result<Value> {
-        let Some(default) = self.default.as_table().map(unwrapped).transpose()? else {
-            return Ok(self.default.clone());
+    /// Copies a table, so that a script that adds to a default does not change its declaration. An empty list is encoded as `[]`.
+    fn copy_of(&self, value: &Value) -> mlua::Result<Value> {
+        let Some(table) = value.as_table().map(unwrapped).transpose()? else {
+            return Ok(value.clone());
         };
         let copy = self.lua.create_table()?;
-        default.for_each(|name: Value, value: Value| {
+        table.for_each(|name: Value, value: Value| {
             self.host.budget.charge(1).and_then(|()| copy.raw_set(name, value))
         })?;
         copy.set_metatable((self.kind == Type::List).then(|| self.array_mt.clone()))?;
@@ -177,7 +187,7 @@ impl<'r> Rule<'r> {
 
     fn expected(&self) -> &'static str {
         match self.kind {
-            Type::String => "a valid string",
+            Type::String => "a string, in UTF-8",
             Type::Integer => "a decimal integer of at most 64 bits",
             Type::Number => "a finite decimal number",
             Type::Boolean => "true or false",
@@ -317,6 +327,29 @@ impl<'r> Rule<'r> {
         value::print(self.lua, value, &mut text)
             .map(|_| String::from_utf8_lossy(&text).into_owned())
     }
+}
+
+/// Returns false for an unfinished escape, set or capture. Luau notices those only if a match gets that far.
+fn is_pattern(mut rest: &[u8]) -> bool {
+    let (mut depth, mut is_in_set) = (0_i32, false);
+    while depth >= 0 {
+        (rest, is_in_set, depth) = match (rest, is_in_set) {
+            ([], _) => return depth == 0 && !is_in_set,
+            ([b'%', b'b', _, _, rest @ ..], false) => (rest, false, depth),
+            ([b'%', b'b', ..], false) | ([b'%'], _) => return false,
+            ([b'%', _, rest @ ..], _) => (rest, is_in_set, depth),
+            // The first character of a set may be its closing bracket.
+            (
+                [b'[', b'^', b']', rest @ ..] | [b'[', b']', rest @ ..] | [b'[', rest @ ..],
+                false,
+            ) => (rest, true, depth),
+            ([b']', rest @ ..], true) => (rest, false, depth),
+            ([b'(', rest @ ..], false) => (rest, false, depth + 1),
+            ([b')', rest @ ..], false) => (rest, false, depth - 1),
+            ([_, rest @ ..], _) => (rest, is_in_set, depth),
+        };
+    }
+    false
 }
 
 /// Returns true for a table that is no list.
