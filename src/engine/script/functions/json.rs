@@ -107,6 +107,9 @@ pub(super) fn parse(
             may_be_request,
             numbers: NumberTexts::new(text),
             original: None,
+            model: None,
+            names: None,
+            is_regular: true,
         };
         // One check of the whole text is quicker than one of each string.
         let decoded = match str::from_utf8(text) {
@@ -118,7 +121,15 @@ pub(super) fn parse(
     Ok(decoded.map(|()| value).map_err(|error| error.to_string()))
 }
 
+/// The names of an object's fields in the order of the text. Each is followed by [`NAME_END`].
+type Names = smallvec::SmallVec<[u8; 128]>;
+/// UTF-8 never has this byte.
+const NAME_END: u8 = 0xff;
+
 /// Pushes the next JSON value onto the stack.
+///
+/// A table that grows is rehashed several times, and one with reserved room has another order of `pairs`. So an object in an array
+/// begins as a copy of the one before it. If it has the same names, it ends up exactly as if it had grown.
 struct Decoder<'a, 'l> {
     host: &'a Host,
     lua: &'a Lua,
@@ -130,6 +141,12 @@ struct Decoder<'a, 'l> {
     numbers: NumberTexts<'a>,
     /// The original text of the number that was just pushed, if it needs one.
     original: Option<Vec<u8>>,
+    /// The array whose last item the next object may copy, and the names of that item.
+    model: Option<(Slot, Names)>,
+    /// The names of the object that was just pushed, unless it is a proxy.
+    names: Option<Names>,
+    /// False once a copy was useless. The rest of the document then makes none.
+    is_regular: bool,
 }
 
 impl Decoder<'_, '_> {
@@ -166,13 +183,30 @@ impl Decoder<'_, '_> {
         self.push(&Value::Table(proxy))
     }
 
-    /// Pushes the table for an array or object.
-    fn open<E: serde::de::Error>(&mut self) -> Result<Slot, E> {
+    /// Pushes the table for an array or object: a copy of an array's last item, or an empty one.
+    fn open<E: serde::de::Error>(&mut self, array: Option<Slot>) -> Result<Slot, E> {
         if self.depth >= DEPTH_MAX {
             return Err(E::custom(format!("more than {DEPTH_MAX} levels")));
         }
         self.depth += 1;
-        Ok(self.stack.push_table(0))
+        let Some(array) = array else { return Ok(self.stack.push_table(0)) };
+        self.stack.push_item(array, self.stack.len(array));
+        Ok(self.stack.clone_top())
+    }
+
+    /// Replaces a copy by a table that has grown, with only these fields.
+    fn regrow(&mut self, copy: Slot, names: &[u8]) {
+        let table = self.stack.push_table(0);
+        for name in names
+            .split_inclusive(|byte| *byte == NAME_END)
+            .filter_map(|name| name.strip_suffix(&[NAME_END]))
+        {
+            self.stack.push_text(name);
+            self.stack.push_field(copy, name);
+            self.stack.pop_field(table);
+        }
+        self.stack.pop_into(copy);
+        self.is_regular = false;
     }
 
     /// Keeps a Lua error while serde reports its own.
@@ -248,31 +282,44 @@ impl<'de> Visitor<'de> for &mut Decoder<'_, '_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
-        let (table, mut texts) = (self.open()?, None);
+        let (table, mut texts) = (self.open(None)?, None);
+        (self.model, self.names) = (None, None);
         while items.next_element_seed(&mut *self)?.is_some() {
+            self.model = self.names.take().filter(|_| self.is_regular).map(|names| (table, names));
             self.stack.pop_item(table);
             self.keep_original(&mut texts, |stack| Ok(Value::Integer(stack.len(table).into())))?;
         }
+        self.model = None;
         self.stack.set_metatable(table, ARRAY_MT);
         self.close(table, texts)
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<(), A::Error> {
-        let (table, mut texts, mut is_empty) = (self.open()?, None, true);
+        let (mut model, mut names) = (self.model.take(), Names::new());
+        let (table, mut texts) = (self.open(model.as_ref().map(|(array, _)| *array))?, None);
         while fields.next_key_seed(&mut *self)?.is_some() {
-            let key = self.stack.top();
+            let (key, known) = (self.stack.top(), names.len());
+            names.extend_from_slice(self.stack.text(key).unwrap_or_default());
+            names.push(NAME_END);
+            if model.take_if(|(_, own)| own.get(known..names.len()) != names.get(known..)).is_some()
+            {
+                self.regrow(table, names.split_at(known).0);
+            }
             fields.next_value_seed(&mut *self)?;
             self.keep_original(&mut texts, |stack| stack.value(key))?;
             self.stack.pop_field(table);
-            is_empty = false;
         }
-        if is_empty && self.may_be_request {
+        if model.is_some_and(|(_, own)| own.len() > names.len()) {
+            self.regrow(table, &names);
+        }
+        if names.is_empty() && self.may_be_request {
             let noted = self
                 .stack
                 .value(table)
                 .and_then(|table| json_origins::note_empty(self.host, self.lua, &table));
             self.carry(noted)?;
         }
+        self.names = texts.is_none().then_some(names);
         self.close(table, texts)
     }
 }

@@ -18,7 +18,7 @@ use crate::script::value::type_name;
 /// Maximum size of a text to encode to, in bytes.
 const TEXT_BYTES_MAX: usize = 8 << 20;
 /// The capacity with which a text begins. Most records fit.
-const TEXT_BYTES: usize = 512;
+const TEXT_BYTES: usize = 2048;
 /// The slot of `array_mt` while a value is encoded or decoded.
 pub(super) const ARRAY_MT: Slot = FIRST;
 /// A field in the metatable of an index's page. It makes an empty page encode as an array.
@@ -267,12 +267,14 @@ impl Encoder<'_> {
         texts: Option<&Table>,
         depth: usize,
     ) -> Result<(), Failed> {
-        let (start, mut cursor, mut separator) = (self.out.len(), Cursor::default(), "");
+        let (start, mut cursor) = (self.out.len(), Cursor::default());
         let (mut large, mut has_repeated) = (BTreeSet::new(), false);
         self.raw("{");
         while let Some((key, value)) = stack.push_next(table, &mut cursor) {
             let mut digits = String::new();
-            self.raw(std::mem::replace(&mut separator, ","));
+            if self.out.len() > start + 1 {
+                self.raw(",");
+            }
             if let Some(name) = stack.text(key) {
                 self.string(name)?;
             } else {

@@ -13,6 +13,7 @@ mod headers;
 mod hints;
 mod input;
 mod json_digits;
+mod json_order;
 mod kept_modules;
 mod limits;
 mod lint;
