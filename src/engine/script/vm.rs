@@ -53,8 +53,12 @@ impl Vm {
     }
 
     /// The same for a thread that must not wait. A call fails if no other machine has compiled its scripts yet.
+    /// A call that meets its low limits runs again elsewhere, so it needs no profile here.
     pub fn without_compiler(limits: Limits) -> Result<Self> {
-        Self::new(limits).inspect(|vm| vm.host.may_compile.set(false))
+        Self::new(limits).inspect(|vm| {
+            vm.host.may_compile.set(false);
+            vm.host.budget.sampler.ignores_limits.set(true);
+        })
     }
 
     pub(super) fn extended(limits: Limits, extension: Option<Extension>) -> Result<Self> {

@@ -22,6 +22,8 @@ pub(in crate::script) struct Sampler {
     next: Cell<Option<u64>>,
     /// The first and the latest reading of the clock. Most calls end before the first.
     watched: Cell<Option<(Instant, Instant)>>,
+    /// True if nearing a limit starts no profile.
+    pub(in crate::script) ignores_limits: Cell<bool>,
 }
 
 impl Sampler {
@@ -50,6 +52,9 @@ impl Sampler {
 
     /// Reads the clock. That is too slow for every step, so it happens with the watchdog and after a profiled host function.
     pub(super) fn watch(&self, step: u64, limits: &Limits) {
+        if self.ignores_limits.get() && !self.is_on() {
+            return;
+        }
         let now = Instant::now();
         let (first, latest) = self.watched.get().unwrap_or((now, now));
         self.watched.set(Some((first, now)));

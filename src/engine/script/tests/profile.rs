@@ -134,3 +134,17 @@ fn reads_and_writes_after_a_long_loop_are_exact() {
         assert_eq!(counts, [(1, reads, writes), (2, 1, 0), (3, 0, 1)], "{source}");
     }
 }
+
+#[test]
+fn a_short_attempt_is_not_profiled_near_its_low_limit() {
+    let (mut world, limits) = (world(), Limits { fuel: 15_000, ..Limits::TOOLS });
+    let call = world.call("for _ = 1, 5000 do end");
+    // The first VM also compiles the script for the second.
+    let vms = [Vm::new(limits.clone()), Vm::without_compiler(limits)];
+    let is_profiled = vms.map(|vm| {
+        let report = vm.unwrap().run(&call, world.transaction(), Rc::new(Counting::default()));
+        report.result.unwrap();
+        !report.lines.is_empty()
+    });
+    assert_eq!(is_profiled, [true, false]);
+}
