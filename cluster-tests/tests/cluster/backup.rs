@@ -294,12 +294,7 @@ async fn a_revision_comes_back_exactly() {
 
     scenario.phase("one bucket, as after each of its revisions");
     for (number, revision) in revisions.iter().enumerate() {
-        let name = format!("shop-{number}");
-        let revision = revision.to_string();
-        let back = restore(&["--bucket", "shop", "--as", &name, "--revision", &revision]);
-        let key = back.stdout.split_once("secret key").expect(&back.stderr).1.trim();
-        let found = cluster.http.get(cluster.at(1, &format!("/{name}/number"))).bearer(key);
-        assert_eq!(found.expect(200).await.text(), number.to_string());
+        check_revision(&cluster, store, number, *revision).await;
     }
 
     scenario.phase("the whole cluster, as right after a revision of one bucket");
@@ -345,13 +340,19 @@ async fn a_revision_comes_back_exactly() {
     assert!(back.success, "{}", back.stderr);
     let whole = restore(&["--data", "none", "--revision", &format!("shop@{revision}")]);
     assert!(whole.stderr.contains("take that by `--index"), "{}", whole.stderr);
+}
 
-    scenario.phase("a base between two buckets of a name that is ahead of the log");
-    cluster
-        .http
-        .call("POST", cluster.at(1, "/-/buckets/shop/revision?above=1000000"))
-        .expect(200)
-        .await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn revisions_come_back_around_a_base_between_two_raised_buckets_of_a_name() {
+    let scenario = Scenario::begin("backup-raised");
+    let store = scenario.dir().join("backups");
+    let store = store.to_str().unwrap();
+    let cluster = Launch::of(1).start(&scenario).await;
+    let backup = |more: &str| cluster.ok(&format!("backup create {store}{more}"));
+    cluster.create_bucket(1, "shop", "").await;
+    backup("");
+    let raise = cluster.at(1, "/-/buckets/shop/revision?above=1000000");
+    cluster.http.call("POST", raise).expect(200).await;
     let raised = set(&cluster, "shop", 8).await;
     cluster.http.call("DELETE", cluster.at(1, "/shop/")).expect(200).await;
     backup("");
@@ -361,13 +362,18 @@ async fn a_revision_comes_back_exactly() {
     let (other, again) = (set(&cluster, "other", 0).await, set(&cluster, "shop", 9).await);
     assert!(other < 1_000_000 && 1_000_000 < raised && raised < again, "{other} {raised} {again}");
     backup("");
-    for (number, revision) in [(8, raised), (9, again)] {
-        let (name, revision) = (format!("shop-{number}"), revision.to_string());
-        let back = restore(&["--bucket", "shop", "--as", &name, "--revision", &revision]);
-        let key = back.stdout.split_once("secret key").expect(&back.stderr).1.trim();
-        let found = cluster.http.get(cluster.at(1, &format!("/{name}/number"))).bearer(key);
-        assert_eq!(found.expect(200).await.text(), number.to_string());
-    }
+    check_revision(&cluster, store, 8, raised).await;
+    check_revision(&cluster, store, 9, again).await;
+}
+
+/// Restores a copy of `shop` as of a revision, and checks its key `number`.
+async fn check_revision(cluster: &Cluster, store: &str, number: usize, revision: u64) {
+    let (name, revision) = (format!("shop-{number}"), revision.to_string());
+    let options = ["--bucket", "shop", "--as", &name, "--revision", &revision];
+    let back = cluster.cli(1, &[&["restore", "--from", store], &options[..]].concat());
+    let key = back.stdout.split_once("secret key").expect(&back.stderr).1.trim();
+    let found = cluster.http.get(cluster.at(1, &format!("/{name}/number"))).bearer(key);
+    assert_eq!(found.expect(200).await.text(), number.to_string());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -89,7 +89,7 @@ impl<'r> Rule<'r> {
         }
         let mut cursor = Cursor::default();
         while let Some((name, value)) = stack.push_next(declared, &mut cursor) {
-            host.budget.charge(1)?;
+            host.budget.charge_bytes(stack.text(value).map_or(0, <[u8]>::len))?;
             if !matches!(stack.peek(name), Peeked::Number(1.0)) {
                 let value = stack.value(value)?;
                 if let Err(problem) = rule.set_option(stack.text(name).unwrap_or_default(), value) {
