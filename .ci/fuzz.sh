@@ -6,7 +6,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 minutes=$1 cases=$2 filter=$3 only_seed=${4:-}
 
-# Luau's build script links the library that HOST_CXXSTDLIB names; the real one comes with RocksDB.
+# Luau's build script links the library that HOST_CXXSTDLIB names; .cargo/rustc.sh adds the real one.
 export LUAU_CXXFLAGS=-fsanitize=address HOST_CXXSTDLIB=asan
 export ASAN_OPTIONS=verify_asan_link_order=0:detect_leaks=0
 # Instrumented frames are several times as large.

@@ -137,7 +137,7 @@ fn reads_and_writes_after_a_long_loop_are_exact() {
 
 #[test]
 fn a_short_attempt_is_not_profiled_near_its_low_limit() {
-    let (mut world, limits) = (world(), Limits { fuel: 15_000, ..Limits::TOOLS });
+    let (world, limits) = (world(), Limits { fuel: 15_000, ..Limits::TOOLS });
     let call = world.call("for _ = 1, 5000 do end");
     // The first VM also compiles the script for the second.
     let vms = [Vm::new(limits.clone()), Vm::without_compiler(limits)];
