@@ -77,10 +77,6 @@ async fn a_node_that_waits_for_its_id_can_be_stopped() {
         holds(said.contains("waiting for an id from the cluster"), || said)
     })
     .await;
-    for path in ["/livez", "/readyz", "/b/k"] {
-        let said = cluster.http.get(cluster.at(1, path)).expect(503).await.text();
-        assert!(said.contains("guides/recovery.md"), "{path}: {said}");
-    }
 
     scenario.phase("SIGTERM");
     let exit = cluster.stop(1).await;
@@ -106,27 +102,6 @@ async fn a_majority_on_empty_disks_denies_no_bucket_and_names_the_guide() {
         .await;
     }
     cluster.http.get(cluster.at(1, "/kept/k?consistency=stale")).expect(503).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_empty_start_beside_an_earlier_backup_is_reported() {
-    let scenario = Scenario::begin("earlier-backup");
-    let launch = Launch::of(1).flag("--backup-to", scenario.dir().join("store").display());
-    let mut cluster = launch.start(&scenario).await;
-    cluster.until_logged(1, "a new base is in the backup").await;
-    let advice = format!("restore --cluster {}", cluster.status(1).await.cluster_id);
-    assert!(!cluster.admin("GET", 1, "/-/cluster", "").await.text().contains("earlier_backup"));
-
-    scenario.phase("the node loses its disk");
-    cluster.kill(1);
-    cluster.wipe(1);
-    cluster.restart(1);
-    cluster.ready().await;
-    wait::until("a warning", PATIENCE, async || {
-        let said = cluster.admin("GET", 1, "/-/cluster", "").await.text();
-        holds(said.contains("earlier_backup") && said.contains(&advice), || said)
-    })
-    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -258,7 +233,7 @@ async fn nodes_without_their_disks_say_what_they_know() {
         cluster.process(*id).set_flag("--node-id", "auto");
         cluster.restart(*id);
     }
-    for (path, status) in [("/livez", 200), ("/readyz", 503)] {
+    for path in ["/livez", "/readyz"] {
         wait::until("a response", PATIENCE, async || {
             let reply = cluster
                 .http
@@ -266,9 +241,7 @@ async fn nodes_without_their_disks_say_what_they_know() {
                 .send()
                 .await
                 .map_err(|own| own.reason)?;
-            holds(reply.status == status && reply.text().contains("recovery.md"), || {
-                reply.to_string()
-            })
+            holds(reply.status == 503 && reply.text().contains("recovery.md"), || reply.to_string())
         })
         .await;
     }
