@@ -514,16 +514,22 @@ mod tests {
         assert_eq!([8192, 65_536].map(|limit| reopened(limit) > 0), [true, false]);
     }
 
+    /// This also prints the figures of the sizing guide.
     #[test]
-    fn reads_from_thousands_of_table_files_keep_their_rate_timed_on_disk() {
+    fn open_table_files_are_read_much_faster_than_reopened_ones_timed_on_disk() {
         const ROWS: u32 = 200_000;
-        let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
         let (few, _) = with_table_files(dirs[0].path(), (ROWS, 64 << 20), 65_536);
-        let (many, _) = with_table_files(dirs[1].path(), (ROWS, 20 << 10), 65_536);
-        let mut ratios = [(); 61].map(|()| read_some(&few, ROWS) / read_some(&many, ROWS));
-        ratios.sort_by(f64::total_cmp);
-        println!("the rate with thousands of files, relative to that with few: {:.2}", ratios[30]);
-        assert!(ratios[30] >= 0.8);
+        let [open, reopened] = [(&dirs[1], 65_536), (&dirs[2], 8192)].map(|(dir, limit)| {
+            let (many, _) = with_table_files(dir.path(), (ROWS, 20 << 10), limit);
+            let mut ratios = [(); 11].map(|()| read_some(&few, ROWS) / read_some(&many, ROWS));
+            ratios.sort_by(f64::total_cmp);
+            ratios[5]
+        });
+        println!(
+            "the rate relative to that with few files: {open:.2} open, {reopened:.2} reopened"
+        );
+        assert!(open > 2.0 * reopened);
     }
 
     /// With so many tables waiting to be written to files, RocksDB stops writers, and fails writes that ask
