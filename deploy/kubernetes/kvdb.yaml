@@ -103,7 +103,7 @@ spec:
           ports:
             - {name: http, containerPort: 7400}
             - {name: peers, containerPort: 7401}
-          # A node opens its port once it has read its log and state: up to ten minutes for a large one.
+          # This succeeds once a node has read its log and state: up to ten minutes for a large one.
           startupProbe:
             httpGet: {path: /livez, port: http}
             periodSeconds: 2
