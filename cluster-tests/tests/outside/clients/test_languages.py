@@ -181,3 +181,83 @@ LIST_KEYS = {
 def test_a_list_takes_smaller_pages_if_one_is_too_large(language, run):
     with mock(HugePages) as address:
         assert run(language, LIST_KEYS[language].replace("URL", f"http://{address}")) == ["a", "b\ufffd"]
+
+
+# Each program prints, for each iterator, the most items that it has handled between two turns of the event loop.
+BUSY_LOOPS = {
+    "js": """
+        let items = 0, most = 0;
+        const timer = setInterval(() => (items = 0));
+        const work = (item) => {
+          most = Math.max(most, ++items);
+          Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5);
+          return item;
+        };
+        const lines = Array.from({ length: 50 }, (_, n) => ({ incr: `k${n}` }));
+        const queue = bucket.queue("q");
+        const since = await bucket.set("first", 1);
+        for (const _ of lines) {
+          await queue.push("job", { attempts: 1 });
+          await queue.nack(await queue.take());
+        }
+        const iterators = {
+          results: () => bucket.batch(lines),
+          lines: () => bucket.batch((function* () { for (const line of lines) yield work(line); })()),
+          list: () => bucket.list({ prefix: "k" }),
+          keys: () => bucket.keys({ prefix: "k" }),
+          watch: () => bucket.watch({ prefix: "k", since }),
+          dead: () => queue.deadLetters(),
+        };
+        for (const [name, iterator] of Object.entries(iterators)) {
+          let count = (items = most = 0);
+          for await (const item of iterator()) if (work(item) && ++count === 50) break;
+          console.log(name, count, most);
+        }
+        clearInterval(timer);
+    """,
+    "python": """
+        import asyncio, time
+        seen = {"items": 0, "most": 0}
+        def work(item):
+            seen["items"] += 1
+            seen["most"] = max(seen.values())
+            time.sleep(0.005)
+            return item
+        async def tick():
+            while True:
+                seen["items"] = 0
+                await asyncio.sleep(0)
+        lines = [kvdb.Incr(f"k{n}") for n in range(50)]
+        since = bucket.set("first", 1)
+        for _ in lines:
+            bucket.queue("q").push("job", attempts=1)
+            bucket.queue("q").nack(bucket.queue("q").take())
+        async def main(bucket):
+            timer = asyncio.create_task(tick())
+            iterators = {
+                "results": lambda: bucket.batch(lines),
+                "lines": lambda: bucket.batch(map(work, lines)),
+                "list": lambda: bucket.list(prefix="k"),
+                "keys": lambda: bucket.keys(prefix="k"),
+                "watch": lambda: bucket.watch(prefix="k", since=since),
+                "dead": lambda: bucket.queue("q").dead_letters(),
+            }
+            for name, iterator in iterators.items():
+                count = seen["items"] = seen["most"] = 0
+                async for item in iterator():
+                    work(item)
+                    if (count := count + 1) == 50:
+                        break
+                print(name, count, seen["most"])
+            timer.cancel()
+        asyncio.run(main(kvdb.AsyncClient("URL", key="KEY").bucket(bucket.name)))
+    """,
+}
+
+
+@pytest.mark.parametrize("language", BUSY_LOOPS)
+def test_no_iterator_keeps_the_event_loop_from_renewing_leases(language, clusters, run):
+    source = BUSY_LOOPS[language].replace("URL", clusters["default"].leader.url).replace("KEY", KEY)
+    rows = [line.split() for line in run(language, source)]
+    assert [row[:2] for row in rows] == [[name, "50"] for name in ("results", "lines", "list", "keys", "watch", "dead")]
+    assert [name for name, _, most in rows if int(most) > 10] == []

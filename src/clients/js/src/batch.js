@@ -3,6 +3,7 @@ import { decodeField, parseWire, randomId, toBytes, toLatin1 } from "./encoding.
 import { Failure, KvdbError, rejection } from "./errors.js";
 import { decodeResult, decodeTransaction, encodeOperation, onlyReads } from "./operations.js";
 import { checkLine } from "./options.js";
+import { shareEventLoop } from "./time.js";
 import { KvdbResponse } from "./values.js";
 
 /** @typedef {import("./errors.js").Applied} Applied */
@@ -89,6 +90,7 @@ async function* chunks(lines) {
       // A copy, because a generator may reuse its object.
       chunk.push({ line: { ...line }, text });
       size += text.length;
+      await shareEventLoop();
     }
   } catch (cause) {
     if (chunk.length > 0) yield chunk;

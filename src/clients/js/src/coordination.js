@@ -3,7 +3,7 @@ import { Call, GRACE_MS } from "./call.js";
 import { decodeField, errorText, parseJson, parseWire, percentEncode, toBytes, toText } from "./encoding.js";
 import { KvdbError } from "./errors.js";
 import { checkOptions } from "./options.js";
-import { patience, stopwatch } from "./time.js";
+import { patience, shareEventLoop, stopwatch } from "./time.js";
 import { work } from "./worker.js";
 
 /** @typedef {import("./bucket.js").Abortable} Abortable */
@@ -232,7 +232,10 @@ export class Queue {
   async *deadLetters(options = {}) {
     checkOptions("queue.deadLetters", options);
     for await (const { jobs } of this.#pages("/dead", { ...options, method: "GET" })) {
-      for (const fields of jobs) yield new DeadLetter(fields);
+      for (const fields of jobs) {
+        yield new DeadLetter(fields);
+        await shareEventLoop();
+      }
     }
   }
 

@@ -1,5 +1,6 @@
 import { toText } from "./encoding.js";
 import { Failure } from "./errors.js";
+import { shareEventLoop } from "./time.js";
 
 /** Maximum bytes of a buffered response, line or watch event. */
 export const BUFFER_MAX = 256 << 20;
@@ -99,6 +100,7 @@ export class Exchange {
       for (let end; (end = chunk.indexOf(10)) >= 0; chunk = chunk.subarray(end + 1)) {
         yield toText(concat([...parts, chunk.subarray(0, end)], size + end));
         [parts, size] = [[], 0];
+        await shareEventLoop();
       }
       checkSize((size += chunk.length));
       parts.push(chunk);

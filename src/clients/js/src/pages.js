@@ -1,5 +1,6 @@
 import { parseWire } from "./encoding.js";
 import { KvdbError } from "./errors.js";
+import { shareEventLoop } from "./time.js";
 
 /** @typedef {import("./call.js").Call} Call */
 /** @typedef {import("./encoding.js").Json} Json */
@@ -49,7 +50,10 @@ export async function* pages(
       pageSize = Math.ceil(pageSize / 4);
       continue;
     }
-    yield* items;
+    for (const item of items) {
+      yield item;
+      await shareEventLoop();
+    }
     limit = cursor ? limit - items.length : 0;
   }
 }

@@ -29,3 +29,20 @@ export function sleep(time, signal) {
     signal?.addEventListener("abort", wake);
   });
 }
+
+/** Milliseconds for which iterators may keep the event loop. */
+const TURN_MAX = 10;
+let turnBegan = 0;
+
+/** Lets timers and I/O run now and then. A loop over buffered items otherwise stops them, and leases are not renewed. */
+export async function shareEventLoop() {
+  if (performance.now() - turnBegan < TURN_MAX || !globalThis.MessageChannel) return;
+  // A timer would do, but browsers delay those of a background tab by a second or more.
+  const { port1, port2 } = new MessageChannel();
+  await new Promise((resolve) => {
+    port1.onmessage = resolve;
+    port2.postMessage(null);
+  });
+  port1.close();
+  turnBegan = performance.now();
+}

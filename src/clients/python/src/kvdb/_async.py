@@ -5,6 +5,7 @@ import inspect
 import math
 import ssl
 import sys
+import time
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import wraps
@@ -27,18 +28,23 @@ P = ParamSpec("P")
 # Releases and handlers that may outlive their caller. An event loop refers to its tasks only weakly.
 RELEASES: set[asyncio.Task[Any]] = set()
 
+# Seconds for which an iterator may keep the event loop.
+TURN_MAX = 0.01
+
 
 class AsyncExchange(Exchange[AsyncConnection, T]):
     # The step in progress, which outlives a cancelled `next`.
     step: Effect | Emit[T] | None = None
     invoked: asyncio.Future[object] | None = None
     finished = running = False
+    turn_began = 0.0
 
     async def next(self) -> T:
         if self.running:
             raise RuntimeError("another task is already waiting for this iterator")
         self.running = True
         try:
+            await self.share_loop()
             self.step = self.step or (None if self.finished else self.advance(None))
             while self.step and not isinstance(self.step, Emit):
                 result = await self.perform(self.step)
@@ -53,11 +59,20 @@ class AsyncExchange(Exchange[AsyncConnection, T]):
         finally:
             self.running = False
 
+    async def share_loop(self) -> None:
+        """Lets other tasks run now and then. A loop over buffered items otherwise keeps leases from being renewed."""
+        if not self.turn_began:
+            self.turn_began = time.monotonic()
+        elif time.monotonic() - self.turn_began > TURN_MAX:
+            await asyncio.sleep(0)
+            self.turn_began = time.monotonic()
+
     async def perform(self, effect: Effect) -> object:
         if isinstance(effect, Invoke):
             return await self.invoke(effect)
         if not isinstance(effect, Sleep):
             return await self.connection.perform(effect) if self.connection else None
+        await self.share_loop()
         # It polls, because `close` may come from another thread or loop.
         while not self.finished and (seconds := self.nap()):  # noqa: ASYNC110
             await asyncio.sleep(seconds)

@@ -11,7 +11,7 @@ from typing import Any
 import httpx
 
 from ._call import Call, Request
-from ._effects import Emit, Lines, Stream
+from ._effects import Emit, Lines, Sleep, Stream
 from ._encoding import decode_field, encode_json, parse_wire, to_bytes
 from ._errors import Failure, KvdbError, rejection
 from ._nodes import Nodes
@@ -63,8 +63,12 @@ def run_batch(nodes: Nodes, request: Request, lines: Iterable[BatchLine], progre
     progress.started, progress.pid = True, os.getpid()
     pending: Pending = deque()
     try:
-        for pending in chunks(lines):
-            yield from send_chunk(nodes, request, pending, progress)
+        for chunk in chunks(lines):
+            if chunk is None:
+                yield Sleep(0)
+            else:
+                pending = chunk
+                yield from send_chunk(nodes, request, pending, progress)
     except KvdbError as error:
         # Every line that was sent gets a result.
         for _ in pending:
@@ -72,8 +76,11 @@ def run_batch(nodes: Nodes, request: Request, lines: Iterable[BatchLine], progre
         raise progress.ending(error) from error.__cause__
 
 
-def chunks(lines: Iterable[BatchLine]) -> Iterator[Pending]:
-    """If a line is invalid or the input raises, the lines before it still form a chunk."""
+def chunks(lines: Iterable[BatchLine]) -> Iterator[Pending | None]:
+    """Also yields `None` after each line, so that a slow input does not block the event loop.
+
+    If a line is invalid or the input raises, the lines before it still form a chunk.
+    """
     chunk: Pending = deque()
     size = 0
     try:
@@ -88,6 +95,7 @@ def chunks(lines: Iterable[BatchLine]) -> Iterator[Pending]:
             # A copy, because a generator may reuse its list.
             chunk.append((replace(line, operations=list(line.operations)) if isinstance(line, Txn) else line, text))
             size += len(text)
+            yield None
     except Exception as cause:
         if chunk:
             yield chunk
