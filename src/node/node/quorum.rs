@@ -27,8 +27,8 @@ impl Node {
                 let tasks = self.progress().into_iter();
                 let tasks: String = tasks.map(|task| format!(" ({task})")).collect();
                 Err(NoWrites::Other(format!(
-                    "this node has not received the cluster's data yet{tasks}: wait, or use another node. If most nodes have lost their \
-                     data, see docs/guides/recovery.md"
+                    "this node has not received the cluster's data yet{tasks}: wait, or use another node. Its log says what it \
+                     waits for. If most nodes have lost their data, see docs/guides/recovery.md"
                 )))
             }
             Leader::Unknown => {

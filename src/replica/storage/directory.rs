@@ -1,7 +1,7 @@
 //! The data directory: its layout, its lock, and the node that it belongs to.
 
 use std::fs::{self, File, TryLockError};
-use std::io::Write as _;
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use kvdb_core::encoding;
@@ -51,11 +51,15 @@ pub struct DataDir {
 impl DataDir {
     /// Opens or creates the directory, locks it, and deletes unfinished files of the last process.
     pub fn open(root: &Path) -> Result<Self> {
+        let unwritable = |error: io::Error| {
+            let path = root.display();
+            Error::Io(format!("cannot write to the data directory {path}: {error}"))
+        };
         if !root.exists() {
-            fs::create_dir_all(root)?;
+            fs::create_dir_all(root).map_err(unwritable)?;
             sync_parent(root)?;
         }
-        let lock = File::create(root.join("LOCK"))?;
+        let lock = File::create(root.join("LOCK")).map_err(unwritable)?;
         match lock.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
@@ -262,5 +266,14 @@ mod tests {
         let _held = DataDir::open(root.path()).unwrap();
         let refused = DataDir::open(root.path()).unwrap_err();
         assert!(refused.to_string().contains("in use by another process"));
+    }
+
+    #[test]
+    fn an_unwritable_directory_is_named() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for root in [file.path().to_owned(), file.path().join("data")] {
+            let error = DataDir::open(&root).unwrap_err().to_string();
+            assert!(error.contains(&format!("data directory {}:", root.display())), "{error}");
+        }
     }
 }
