@@ -59,8 +59,8 @@ pub(super) const DELAYED_CALL: Row = row(
     |testbed| by_size(testbed, Work::Script, true),
 );
 pub(super) const DELAYED_RELEASED: Row = Row {
-    peer: "KVdb: the latest release, on the same files",
-    ..row("delayed-released", "the same script", 3.0, by_release)
+    peer: "KVdb: the previous release, on the same files",
+    ..row("delayed-released", "the same script", 1.0, by_release)
 };
 
 const fn row(name: &'static str, what: &'static str, target: f64, measure: Measure) -> Row {

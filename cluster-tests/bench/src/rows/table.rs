@@ -124,7 +124,7 @@ pub const ROWS: &[Row] = &[
     row(
         "put-released",
         "PUT of 256 bytes, 64 clients",
-        "KVdb 0.5",
+        "KVdb: the previous release",
         "1/s",
         (AtLeast, 1.0),
         released::put,
@@ -132,7 +132,7 @@ pub const ROWS: &[Row] = &[
     row(
         "transfer-released",
         "the transfer, 64 clients",
-        "KVdb 0.5",
+        "KVdb: the previous release",
         "1/s",
         (AtLeast, 1.0),
         released::transfer,
@@ -140,7 +140,7 @@ pub const ROWS: &[Row] = &[
     row(
         "get-released",
         "linearizable GET, 64 clients, on the leader",
-        "KVdb 0.5",
+        "KVdb: the previous release",
         "1/s",
         (AtLeast, 1.0),
         released::get,

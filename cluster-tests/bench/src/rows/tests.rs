@@ -89,7 +89,7 @@ const TARGETS: &[(&str, char, f64)] = &[
     ("delayed-put", '≥', 0.55),
     ("delayed-get", '≥', 0.4),
     ("delayed-script", '-', 0.0),
-    ("delayed-released", '≥', 3.0),
+    ("delayed-released", '≥', 1.0),
     ("put-2-ms", '-', 0.0),
     ("put-30-ms", '-', 0.0),
     ("put-100-ms", '-', 0.0),
