@@ -20,6 +20,8 @@ build() (
     version=$1 profile=$2 file=$3 minutes=$4 options=()
     [ -f "$folders/$version/commit" ] || die "there is no release $version in $folders"
     commit=$(<"$folders/$version/commit")
+    # A binary that exists need not wait for the build of another.
+    [ ! -x "$file" ] || return 0
     mkdir -p "$KVDB_CACHE" "$(dirname "$file")"
     exec 9>"$work.lock"
     flock 9
