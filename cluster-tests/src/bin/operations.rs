@@ -106,7 +106,7 @@ fn run(plan: &Plan) -> Option<u64> {
 /// Runs one step for each bug, with that mutant or else with `KVDB_RELEASED`. Each must break its invariant, and pass without
 /// the bug.
 fn find(bugs: &[(Option<&str>, Setup, Step, Invariant)]) -> bool {
-    let scratch = tempfile::tempdir().expect("a temporary directory can be made");
+    let mut scratch = tempfile::tempdir().expect("a temporary directory can be made");
     let released = std::env::var("KVDB_RELEASED").unwrap_or_default();
     let finds = |(mutant, setup, step, invariant): &(Option<&str>, Setup, Step, Invariant)| {
         let run = |variable: Option<(&str, &str)>| {
@@ -138,6 +138,10 @@ fn find(bugs: &[(Option<&str>, Setup, Step, Invariant)]) -> bool {
         runs.into_iter().filter_map(|run| run.join().ok()).filter(|is_found| *is_found).count()
     });
     print_line(&format!("bugs {}, found {found}", bugs.len()));
+    if found < bugs.len() {
+        scratch.disable_cleanup(true);
+        print_line(&format!("the journals and logs are in {}", scratch.path().display()));
+    }
     found == bugs.len()
 }
 

@@ -92,14 +92,19 @@ impl World {
     }
 
     pub(super) async fn old_follower(&mut self) -> Checked {
-        let followers = self.cluster.followers().await;
-        let [old, other] = followers[..] else {
+        let leader = self.cluster.leader().await;
+        let [old, other] = self.cluster.others(leader)[..] else {
             return Err(Invariant::Recovers.broken("not three nodes"));
         };
         let copies = self.copy_data(&[old]).await?;
         self.write(3).await?;
+        // After an election, the next steps would kill the leader, and so test nothing.
+        if self.cluster.leader().await != leader {
+            let transfer = ["cluster", "transfer", &leader.to_string()];
+            let moved = self.run(self.cluster.command(leader).args(transfer));
+            Invariant::Recovers.check(moved.success, || moved.stderr)?;
+        }
         self.cluster.agree().await;
-        let leader = self.cluster.leader().await;
         self.put_back(&copies);
         self.cluster.kill(other);
         let write = self
