@@ -61,11 +61,11 @@ class AsyncExchange(Exchange[AsyncConnection, T]):
 
     async def share_loop(self) -> None:
         """Lets other tasks run now and then. A loop over buffered items otherwise keeps leases from being renewed."""
-        if not self.turn_began:
-            self.turn_began = time.monotonic()
-        elif time.monotonic() - self.turn_began > TURN_MAX:
+        if self.turn_began and time.monotonic() - self.turn_began > TURN_MAX:
+            # If this wait is cancelled, the next call must not wait again, or it might never get an item.
+            self.turn_began = 0.0
             await asyncio.sleep(0)
-            self.turn_began = time.monotonic()
+        self.turn_began = self.turn_began or time.monotonic()
 
     async def perform(self, effect: Effect) -> object:
         if isinstance(effect, Invoke):
