@@ -99,7 +99,10 @@ pub(super) fn raise_revision(
     }
     version::require(version::MOVES, txn.cluster_version()?)?;
     let revision = above + 1;
-    let placement = Placement { history_start: revision, ..cx.meta.placement().clone() };
+    Ok(set_revision(Placement { history_start: revision, ..cx.meta.placement().clone() }, revision))
+}
+
+pub(super) fn set_revision(placement: Placement, revision: u64) -> Ran {
     let placing = Placing { placement, revision, ..Placing::default() };
-    Ok(Ran::WithEffect(Response::text(""), Effect::Place(Box::new(placing))))
+    Ran::WithEffect(Response::text(""), Effect::Place(Box::new(placing)))
 }

@@ -300,7 +300,9 @@ impl Placement {
 impl Placing {
     /// Starts a new history. Jobs that ran in the `source` cluster continue; without a source, all are paused.
     fn open(&mut self, site: &Site<'_>, revision: u64, source: Option<&str>) -> Result<Replaced> {
-        self.placement.history_start = self.revision.max(revision + 1);
+        // The command states the revision in any case, because an older `kvdb restore` may have computed a lower one.
+        self.revision = self.revision.max(revision + 1);
+        self.placement.history_start = self.revision;
         self.placement.destination = None;
         let (row, mut replaced) = (Scheduler::row(), Replaced::default());
         if let Some(old) = store::row(site.view, site.bucket, &row)? {

@@ -167,6 +167,7 @@ fn writer_of(kind: &BucketRequest) -> Option<&'static str> {
         | B::ChangeJobs(_)
         | B::BuildIndex(_)
         | B::RaiseRevision(..)
+        | B::RecordRevision
         | B::Maintenance(M::Tick { .. } | M::RaiseVersion(_)) => return None,
     })
 }

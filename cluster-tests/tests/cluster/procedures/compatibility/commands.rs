@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use cluster_tests::cli::Cli;
 use cluster_tests::cluster::{CliOutput, Cluster};
 use cluster_tests::launch::{ADMIN_KEY, Launch};
 use cluster_tests::process::binary;
@@ -191,4 +192,46 @@ async fn commands_work(old: &Release) {
     }
     assert_eq!(shell.ok("get shop apples"), "5");
     check_jobs(&target, "shop").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_starts_above_a_bucket_that_follows_a_raised_one_ci() {
+    let Some(released) = release("0.6") else { return };
+    let mut shell = Shell::start(&released).await;
+    shell.upgrade().await;
+    let Shell { cluster, scenario, .. } = &shell;
+    let names = ["created", "imported", "moved"];
+    for name in names {
+        cluster.create_bucket(1, name, "").await;
+        let raise = cluster.at(1, &format!("/-/buckets/{name}/revision?above=1000000"));
+        cluster.http.post(raise, "").expect(200).await;
+        cluster.http.call("DELETE", cluster.at(1, &format!("/{name}/"))).expect(200).await;
+    }
+    // The buckets are created after the base, so the old command must compute their revisions from the log.
+    shell.ok("backup create store");
+    shell.ok("bucket create --id created --secret-key s");
+    fs::write(scenario.dir().join("export"), shell.ok("bucket export shop")).unwrap();
+    shell.ok("bucket import imported export --secret-key s");
+    let mut source = Cluster::launch(&Launch::of(1), scenario.dir().join("source"));
+    source.ready().await;
+    source.ok("bucket create --id moved --secret-key s");
+    source
+        .ok(&format!("bucket move moved --yes --to {} --to-admin-key {ADMIN_KEY}", cluster.url(1)));
+
+    let write = async |bucket: &str, key: &str| {
+        let url = cluster.at(1, &format!("/{bucket}/pears"));
+        let reply = cluster.http.post(url, "7").bearer(key).expect(200).await;
+        reply.header("x-kvdb-revision").unwrap().parse::<u64>().unwrap()
+    };
+    let mut too_low = Vec::new();
+    for name in names {
+        let last = write(name, "s").await;
+        assert!(last > 1_000_000, "{name}: {last}");
+        shell.ok("backup create store");
+        let copy = format!("{name}-copy");
+        let restored = shell.ok(&format!("restore --from store --bucket {name} --as {copy}"));
+        let first = write(&copy, restored.split_whitespace().next_back().unwrap()).await;
+        too_low.extend((first <= last).then_some((name, first, last)));
+    }
+    assert_eq!(too_low, []);
 }
