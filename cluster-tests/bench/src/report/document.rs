@@ -13,8 +13,9 @@ const RESULTS_TEMPLATE: &str = include_str!("results.md");
 const SIZE_UNITS: [&str; 2] = ["KiB", "MiB"];
 
 /// The rows with which the page opens. Each is described without reference to another row.
-const HEADLINE: [(&str, &str, &str); 9] = [
+const HEADLINE: [(&str, &str, &str); 10] = [
     ("transfer-valkey", "Bank transfer by a script", "Valkey"),
+    ("record-valkey", "Update of a 1 KB JSON record, pipelined", "Valkey"),
     ("put-grpc", "Write of 256 bytes", "etcd"),
     ("get-leader", "Linearizable read", "etcd"),
     ("outage", "Pause in writes when the leader is killed", "etcd"),
@@ -302,12 +303,12 @@ mod tests {
     }
 
     #[test]
-    fn the_readme_repeats_the_first_four_rows_of_the_page() {
+    fn the_readme_repeats_the_first_five_rows_of_the_page() {
         let page = include_str!("../../../../docs/performance.md");
         let table = page.split("\n\n").find(|block| block.starts_with("| Workload")).unwrap();
         assert_eq!(table.lines().count(), HEADLINE.len() + 2);
         // The blank line ends the README's table, so that it can have no unchecked row.
-        let rows = table.lines().take(2 + 4).collect::<Vec<_>>().join("\n") + "\n\n";
+        let rows = table.lines().take(2 + 5).collect::<Vec<_>>().join("\n") + "\n\n";
         assert!(include_str!("../../../../README.md").contains(&rows), "copy this:\n{rows}");
     }
 
