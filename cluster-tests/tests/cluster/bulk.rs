@@ -28,7 +28,9 @@ fn memory(cluster: &mut Cluster, id: u64, field: &str) -> u64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_client_of_many_large_reads_costs_little_memory_sized() {
     let scenario = Scenario::begin("bulk-memory");
-    let mut cluster = Launch::of(3).flag("--script-routing", "forward").start(&scenario).await;
+    // By default, jemalloc keeps freed pages for ten seconds, so the figure would depend on the test's speed.
+    let launch = Launch::of(3).env(vec![("MALLOC_CONF".into(), "dirty_decay_ms:0".into())]);
+    let mut cluster = launch.flag("--script-routing", "forward").start(&scenario).await;
     let (leader, follower) = (cluster.leader().await, cluster.followers().await[0]);
     cluster.create_bucket(leader, "b", "").await;
     cluster.http.put(cluster.at(leader, "/b/large"), vec![b'v'; 1 << 20]).expect(200).await;
@@ -58,7 +60,7 @@ async fn a_slow_client_of_many_large_reads_costs_little_memory_sized() {
         }
         assert_eq!(lines.next_line().await.unwrap(), None);
         scenario.figure("MiB more", grown / MIB);
-        assert!(grown < 64 * MIB, "{} MiB more through node {node}", grown / MIB);
+        assert!(grown < 48 * MIB, "{} MiB more through node {node}", grown / MIB);
     }
 }
 
