@@ -9,6 +9,7 @@ from textwrap import dedent
 import pytest
 from servers import mock
 from table import KEY, create_bucket
+from test_leases import side_by_side
 
 
 @pytest.fixture
@@ -22,6 +23,7 @@ def run(clusters, installation):
         if language == "python":
             command = (sys.executable, "-c")
             start = f"import kvdb; client = kvdb.Client('{leader.url}', key='{KEY}')"
+            start += f"; async_bucket = kvdb.AsyncClient('{leader.url}', key='{KEY}').bucket('{name}')"
         else:
             command = ("node", "--input-type=module", "--eval")
             start = f"import {{Client}} from 'kvdb'; const client = new Client({{urls: '{leader.url}', key: '{KEY}'}})"
@@ -183,81 +185,122 @@ def test_a_list_takes_smaller_pages_if_one_is_too_large(language, run):
         assert run(language, LIST_KEYS[language].replace("URL", f"http://{address}")) == ["a", "b\ufffd"]
 
 
-# Each program prints, for each iterator, the most items that it has handled between two turns of the event loop.
+# Each program holds a lock for longer than its TTL, and blocks the event loop for a quarter of the TTL per item.
 BUSY_LOOPS = {
     "js": """
-        let items = 0, most = 0;
-        const timer = setInterval(() => (items = 0));
-        const work = (item) => {
-          most = Math.max(most, ++items);
-          Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5);
-          return item;
-        };
-        const lines = Array.from({ length: 50 }, (_, n) => ({ incr: `k${n}` }));
-        const queue = bucket.queue("q");
-        const since = await bucket.set("first", 1);
-        for (const _ of lines) {
-          await queue.push("job", { attempts: 1 });
-          await queue.nack(await queue.take());
-        }
+        const work = (item) => (Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1500), item);
+        const lines = Array.from({ length: 8 }, (_, n) => ({ incr: `n${n}` }));
         const iterators = {
           results: () => bucket.batch(lines),
           lines: () => bucket.batch((function* () { for (const line of lines) yield work(line); })()),
           list: () => bucket.list({ prefix: "k" }),
-          keys: () => bucket.keys({ prefix: "k" }),
-          watch: () => bucket.watch({ prefix: "k", since }),
-          dead: () => queue.deadLetters(),
+          watch: () => bucket.watch({ prefix: "k", since: SINCE }),
+          dead: () => bucket.queue("q").deadLetters(),
         };
-        for (const [name, iterator] of Object.entries(iterators)) {
-          let count = (items = most = 0);
-          for await (const item of iterator()) if (work(item) && ++count === 50) break;
-          console.log(name, count, most);
-        }
-        clearInterval(timer);
+        let count = 0;
+        await bucket.lock("NAME", { ttl: 6 }, async () => {
+          for await (const item of iterators.NAME()) {
+            if ("NAME" !== "lines") work(item);
+            if (++count === 8) break;
+          }
+        });
+        console.log(count);
     """,
     "python": """
         import asyncio, time
-        seen = {"items": 0, "most": 0}
         def work(item):
-            seen["items"] += 1
-            seen["most"] = max(seen.values())
-            time.sleep(0.005)
+            time.sleep(1.5)
             return item
-        async def tick():
-            while True:
-                seen["items"] = 0
-                await asyncio.sleep(0)
-        lines = [kvdb.Incr(f"k{n}") for n in range(50)]
-        since = bucket.set("first", 1)
-        for _ in lines:
-            bucket.queue("q").push("job", attempts=1)
-            bucket.queue("q").nack(bucket.queue("q").take())
+        lines = [kvdb.Incr(f"n{n}") for n in range(8)]
         async def main(bucket):
-            timer = asyncio.create_task(tick())
             iterators = {
                 "results": lambda: bucket.batch(lines),
                 "lines": lambda: bucket.batch(map(work, lines)),
                 "list": lambda: bucket.list(prefix="k"),
-                "keys": lambda: bucket.keys(prefix="k"),
-                "watch": lambda: bucket.watch(prefix="k", since=since),
+                "watch": lambda: bucket.watch(prefix="k", since=SINCE),
                 "dead": lambda: bucket.queue("q").dead_letters(),
             }
-            for name, iterator in iterators.items():
-                count = seen["items"] = seen["most"] = 0
-                async for item in iterator():
-                    work(item)
-                    if (count := count + 1) == 50:
+            count = 0
+            async with bucket.lock("NAME", ttl=6):
+                async for item in iterators["NAME"]():
+                    if "NAME" != "lines":
+                        work(item)
+                    if (count := count + 1) == 8:
                         break
-                print(name, count, seen["most"])
-            timer.cancel()
-        asyncio.run(main(kvdb.AsyncClient("URL", key="KEY").bucket(bucket.name)))
+            print(count)
+        asyncio.run(main(async_bucket))
     """,
 }
 
 
 @pytest.mark.parametrize("language", BUSY_LOOPS)
-def test_no_iterator_keeps_the_event_loop_from_renewing_leases(language, clusters, run):
-    source = BUSY_LOOPS[language].replace("URL", clusters["default"].leader.url).replace("KEY", KEY)
-    rows = [line.split() for line in run(language, source)]
-    assert [row[:2] for row in rows] == [[name, "50"] for name in ("results", "lines", "list", "keys", "watch", "dead")]
-    assert [name for name, _, most in rows if int(most) > 10] == []
+def test_a_busy_loop_over_any_iterator_keeps_its_lock(language, run):
+    setup = """
+        print(bucket.set("first", 1))
+        queue = bucket.queue("q")
+        for n in range(8):
+            bucket.set(f"k{n}", 1)
+            queue.push("job", attempts=1)
+            queue.nack(queue.take())
+    """
+    source = BUSY_LOOPS[language].replace("SINCE", *run("python", setup))
+
+    def check(name):
+        assert run(language, source.replace("NAME", name)) == ["8"]
+
+    side_by_side(check, ["results", "lines", "list", "watch", "dead"])
+
+
+@pytest.mark.parametrize(
+    "max_time, causes",
+    [(1, "limit"), (1, "limit worker"), (600, "loss"), (600, "worker"), (600, "exit"), (None, "exit")],
+)
+def test_asyncio_waits_for_the_cleanup_of_a_cancelled_handler(max_time, causes, run):
+    source = f"""
+        import asyncio
+        causes, queue = "{causes}", bucket.queue("q")
+        started, stop = asyncio.Event(), asyncio.Event()
+        async def handle(job):
+            if "loss" in causes:
+                queue.take(wait=20, ttl=600)
+            try:
+                started.set()
+                await asyncio.sleep(600)
+            finally:
+                stop.set()
+                await asyncio.sleep(0.7)
+                print("cleaned")
+        async def work():
+            try:
+                await async_bucket.queue("q").work(handle, ttl=2, max_time={max_time}, stop=stop)
+            finally:
+                print("ended")
+        async def main():
+            working = asyncio.create_task(work())
+            await (stop if "limit" in causes else started).wait()
+            if "worker" in causes:
+                working.cancel()
+                await asyncio.sleep(0)
+                working.cancel()
+            if "exit" not in causes:
+                await asyncio.wait([working])
+        queue.push("job")
+        asyncio.run(main())
+    """
+    assert run("python", source) == ["cleaned", "ended"]
+
+
+def test_javascript_waits_for_the_cleanup_of_an_aborted_handler(run):
+    source = """
+        const [queue, stop] = [bucket.queue("q"), new AbortController()];
+        await queue.push("job");
+        const onError = (error) => console.log(error.code);
+        await queue.work({ maxTime: 1, signal: stop.signal, onError }, async (job, { signal }) => {
+          await new Promise((resolve) => signal.addEventListener("abort", resolve));
+          stop.abort();
+          await new Promise((resolve) => setTimeout(resolve, 500));
+          console.log("cleaned");
+        });
+        console.log("ended");
+    """
+    assert run("js", source) == ["cleaned", "timeout", "ended"]

@@ -369,10 +369,25 @@ def test_a_hung_handler_fails_at_its_time_limit_and_frees_its_slot(each):
     each(check)
 
 
-def test_a_job_whose_lease_has_ended_runs_alone_and_other_retries_do_not(each):
+def test_a_first_ended_lease_costs_no_concurrency(each):
+    def check(shop):
+        shop.push("wait again", attempts=3)
+        receipt = shop.queue("take", ttl=600).json()["receipt"]
+        shop.push("wait")
+        (worker := shop.run(concurrency=3, ttl=600)).says("run wait")
+        shop.queue("extend", receipt=receipt, ttl=1)
+        worker.says("run wait again")
+        shop.push("good")
+        worker.says("run good")
+
+    each(check)
+
+
+@pytest.mark.parametrize("mark", [{"alone": True}, {}], ids=["current", "0.7"])
+def test_a_marked_job_runs_alone_and_other_retries_do_not(each, mark):
     def check(shop):
         done = {"status": 200, "headers": {"x-kvdb-applied": "yes"}}
-        jobs = [{"payload": "wait"}, {"payload": "wait"}, {"payload": "good", "lease_ended": True}]
+        jobs = [{"payload": "wait"}, {"payload": "wait"}, {"payload": "good", "lease_ended": True, **mark}]
         takes = [done | {"body": json.dumps({"id": "1", "receipt": "r", "attempt": 2} | job)} for job in jobs]
         requests = shop.mock([*takes, done, done, done, "hang"])
         (worker := shop.run(concurrency=4, ttl=600)).says("run wait", 2)
@@ -388,10 +403,12 @@ def test_a_job_whose_lease_has_ended_runs_alone_and_other_retries_do_not(each):
     each(check)
 
 
-def test_only_the_job_that_kills_its_worker_dies(each):
+@pytest.mark.parametrize("options, crashes", [({"attempts": 2}, 2), ({}, 5)])
+def test_only_the_job_that_kills_its_worker_dies(each, options, crashes):
     def check(shop):
-        shop.push("slow", "slow", "slow", "crash", attempts=2)
-        for _ in range(2):
+        for payload in ("slow", "slow", "crash", "slow"):
+            shop.queue("push", payload, **options)
+        for _ in range(crashes):
             assert shop.run(concurrency=4, ttl=6).process.wait(DEADLINE) == 9
         worker = shop.run(concurrency=4, ttl=6)
         wait_for("an empty queue", lambda: ":due:" not in "".join(shop.keys()))

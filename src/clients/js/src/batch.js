@@ -51,7 +51,10 @@ export async function* batch(nodes, request, lines) {
   } catch (error) {
     if (!(error instanceof KvdbError)) throw error;
     // Every line that was sent gets a result.
-    yield* pending.map(() => ({ status: error.status, applied: error.applied, error }));
+    for (let left = pending.length; left > 0; left--) {
+      yield { status: error.status, applied: error.applied, error };
+      await shareEventLoop();
+    }
     throw ending(error, finished + 1, wrote);
   }
 }

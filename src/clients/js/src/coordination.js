@@ -15,8 +15,8 @@ import { work } from "./worker.js";
 /** @typedef {{due: number, delayed: number, leased: number, dead: number, oldestDueAge: number | null}} QueueCounts */
 
 /**
- * `since` gives the most that can have passed of the lease. `leaseEnded` is true if the previous one had no result.
- * @typedef {{job: Job, since: () => number, leaseEnded?: boolean}} Delivery
+ * `since` gives the most that can have passed of the lease. `alone` is true if no other job may run beside this one.
+ * @typedef {{job: Job, since: () => number, alone?: boolean}} Delivery
  */
 
 /**
@@ -158,7 +158,9 @@ function fieldsOf(response) {
 function decodeTake(response) {
   const fields = response.status === 204 ? null : fieldsOf(response);
   const job = fields ? new Job(fields) : null;
-  return { job, replayed: response.headers.has("idempotency-replayed"), leaseEnded: Boolean(fields?.lease_ended) };
+  // Nodes of 0.7 do not say if the job has an attempt to spare.
+  const alone = Boolean(fields?.alone ?? fields?.lease_ended);
+  return { job, replayed: response.headers.has("idempotency-replayed"), alone };
 }
 
 /** Get one from `Bucket.queue`. All times are in seconds. */
@@ -326,10 +328,10 @@ export class Queue {
       const wait = Math.min(left(), stopped ? STOPPABLE_WAIT_MAX : WAIT_MAX);
       const deadline = unattended ? (left() - wait) * 1000 + GRACE_MS : undefined;
       let since = stopwatch();
-      let job, replayed, leaseEnded;
+      let job, replayed, alone;
       const call = this.#call("/take", { query: { ttl, wait }, signal }, { ...traits, deadline, wait: wait * 1000 });
       try {
-        ({ job, replayed, leaseEnded } = await call.complete(decodeTake));
+        ({ job, replayed, alone } = await call.complete(decodeTake));
         // Another worker may have the job by now. Without an idempotency key, the answer cannot be an old one.
         if (job && (replayed || since() > (ttl ?? JOB_TTL_DEFAULT) * 500)) {
           since = stopwatch();
@@ -350,7 +352,7 @@ export class Queue {
       }
       if (job) {
         this.#rememberTtl(job.receipt, ttl);
-        return { job, since, leaseEnded };
+        return { job, since, alone };
       }
       if (!left()) break;
     }

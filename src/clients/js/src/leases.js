@@ -4,7 +4,7 @@
 import { GRACE_MS } from "./call.js";
 import { parseWire, toBytes } from "./encoding.js";
 import { KvdbError } from "./errors.js";
-import { patience, sleep, stopwatch } from "./time.js";
+import { KEEPERS, patience, sleep, stopwatch } from "./time.js";
 import { versionOf } from "./values.js";
 
 /** @typedef {import("./call.js").Call} Call */
@@ -114,6 +114,10 @@ class Keeper {
   /** In milliseconds. */
   get left() {
     return this.ttl * 1000 * USABLE - this.since();
+  }
+
+  get isOverdue() {
+    return !this.#loss && this.since() > this.ttl * 500;
   }
 
   get loss() {
@@ -237,6 +241,7 @@ class Keeper {
     /** @type {Set<Promise<void>>} */
     const attempts = new Set();
     let since = this.since;
+    KEEPERS.add(this);
     while (!this.#isOver()) {
       // Once the lease has run out, there is no hurry, and the latest renewal retries alone.
       const spacing = this.#renewal ? ttl / 6 - (this.left > 0 ? since() : 0) : 0;
@@ -250,6 +255,7 @@ class Keeper {
       const attempt = this.#completeRenewal(subject, this.#renewal, since).finally(() => attempts.delete(attempt));
       attempts.add(attempt);
     }
+    KEEPERS.delete(this);
     this.#renewal?.stopRetrying();
     await Promise.all(attempts);
   }
@@ -444,6 +450,6 @@ export function holdJob(queue, { ttl, signal }, { job: { receipt }, since }, wor
   const nothing = async () => {};
   const subject = { expires: false, acquire: nothing, accept: () => true, renew, excuses, release: nothing };
   // The other half of the lease is a margin for a take that is already on its way.
-  const isOverdue = () => !isSettled && !keeper.loss && keeper.since() > ttl * 500;
+  const isOverdue = () => !isSettled && keeper.isOverdue;
   return { done: keeper.hold(subject, work), settle, isOverdue };
 }

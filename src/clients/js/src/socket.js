@@ -1,4 +1,5 @@
 import { Failure } from "./errors.js";
+import { shareEventLoop } from "./time.js";
 
 /** @typedef {{revision?: number, body?: string, end?: string, status?: number}} Message An update, or the end. */
 
@@ -57,8 +58,10 @@ export class Socket {
   async *messages(idle) {
     for (;;) {
       const message = this.#unread.shift();
-      if (message) yield message;
-      else if (this.#closed) return;
+      if (message) {
+        yield message;
+        await shareEventLoop();
+      } else if (this.#closed) return;
       else await this.#activity(idle);
     }
   }

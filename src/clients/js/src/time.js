@@ -32,11 +32,18 @@ export function sleep(time, signal) {
 
 /** Milliseconds for which iterators may keep the event loop. */
 const TURN_MAX = 10;
+/** After its turn, an iterator waits for overdue renewals for at most these milliseconds, in steps of `RENEWAL_NAP`. */
+const RENEWAL_WAIT_MAX = 500;
+const RENEWAL_NAP = 5;
 let turnBegan = 0;
+
+/** @type {Set<{isOverdue: boolean}>} These leases are being renewed. */
+export const KEEPERS = new Set();
 
 /** Lets timers and I/O run now and then. A loop over buffered items otherwise stops them, and leases are not renewed. */
 export async function shareEventLoop() {
-  if (performance.now() - turnBegan < TURN_MAX || !globalThis.MessageChannel) return;
+  const turn = performance.now() - turnBegan;
+  if (turn < TURN_MAX || !globalThis.MessageChannel) return;
   // A timer would do, but browsers delay those of a background tab by a second or more.
   const { port1, port2 } = new MessageChannel();
   await new Promise((resolve) => {
@@ -44,5 +51,8 @@ export async function shareEventLoop() {
     port2.postMessage(null);
   });
   port1.close();
+  // A renewal needs several iterations of the loop. Naps are counted, as other tasks could use up a deadline.
+  let naps = Math.floor(Math.min(turn, RENEWAL_WAIT_MAX) / RENEWAL_NAP);
+  while (naps-- > 0 && [...KEEPERS].some((keeper) => keeper.isOverdue)) await sleep(RENEWAL_NAP);
   turnBegan = performance.now();
 }

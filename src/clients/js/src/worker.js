@@ -1,7 +1,9 @@
 // The loop behind `Queue.work`.
+import { GRACE_MS } from "./call.js";
 import { errorText } from "./encoding.js";
 import { KvdbError } from "./errors.js";
 import { checkTtl, holdJob } from "./leases.js";
+import { sleep } from "./time.js";
 
 /** @typedef {import("./coordination.js").Job} Job */
 /** @typedef {import("./coordination.js").Delivery} Delivery */
@@ -116,13 +118,13 @@ export async function work(queue, take, options, handler) {
   if (!signal) listen(stop);
   try {
     for (let delivery; (delivery = await take({ ...traits, hasOverdueLease })); ) {
-      // A job whose lease has ended may have killed its worker, so it runs alone.
-      const task = run(delivery, delivery.leaseEnded ? [...running] : []).finally(() => {
+      // A job that may have killed a worker runs alone, so that another crash affects no other job.
+      const task = run(delivery, delivery.alone ? [...running] : []).finally(() => {
         running.delete(task);
         wake();
       });
       running.add(task);
-      while (running.size >= (delivery.leaseEnded ? 1 : concurrency)) {
+      while (running.size >= (delivery.alone ? 1 : concurrency)) {
         await new Promise((resolve) => (wake = () => resolve(undefined)));
       }
     }
@@ -134,20 +136,22 @@ export async function work(queue, take, options, handler) {
 }
 
 /**
- * Stops waiting for a handler's result at its time limit, because a hung handler may ignore its signal.
+ * Aborts a handler at its time limit. The wait for its cleanup is short, because a handler may ignore its signal.
  * @param {number} seconds
  * @param {unknown} result
  * @param {AbortController} overtime
  */
-function within(seconds, result, overtime) {
-  return new Promise((resolve, reject) => {
-    const timer = setTimeout(() => {
-      const error = new KvdbError("timeout", `the handler exceeded its time limit of ${seconds} s`);
-      reject(error);
-      overtime.abort(error);
-    }, seconds * 1000);
-    Promise.resolve(result).then(resolve, reject).finally(() => clearTimeout(timer));
-  });
+async function within(seconds, result, overtime) {
+  const ended = new AbortController();
+  const outcome = Promise.resolve(result);
+  const end = () => ended.abort();
+  outcome.then(end, end);
+  await sleep(seconds * 1000, ended.signal);
+  if (ended.signal.aborted) return outcome;
+  const error = new KvdbError("timeout", `the handler exceeded its time limit of ${seconds} s`);
+  overtime.abort(error);
+  await sleep(Math.min(seconds * 1000, GRACE_MS), ended.signal);
+  throw error;
 }
 
 /**

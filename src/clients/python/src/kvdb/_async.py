@@ -30,6 +30,10 @@ RELEASES: set[asyncio.Task[Any]] = set()
 
 # Seconds for which an iterator may keep the event loop.
 TURN_MAX = 0.01
+# After its turn, an iterator waits for overdue renewals for at most these seconds, in steps of `RENEWAL_NAP`.
+RENEWAL_WAIT_MAX, RENEWAL_NAP = 0.5, 0.005
+# These leases are being renewed, each by its event loop.
+KEEPERS: dict[Keeper, asyncio.AbstractEventLoop] = {}
 
 
 class AsyncExchange(Exchange[AsyncConnection, T]):
@@ -61,10 +65,16 @@ class AsyncExchange(Exchange[AsyncConnection, T]):
 
     async def share_loop(self) -> None:
         """Lets other tasks run now and then. A loop over buffered items otherwise keeps leases from being renewed."""
-        if self.turn_began and time.monotonic() - self.turn_began > TURN_MAX:
+        if self.turn_began and (turn := time.monotonic() - self.turn_began) > TURN_MAX:
             # If this wait is cancelled, the next call must not wait again, or it might never get an item.
             self.turn_began = 0.0
             await asyncio.sleep(0)
+            # A renewal needs many iterations of the loop. Naps are counted, as other tasks could use up a deadline.
+            here = asyncio.get_running_loop()
+            for _ in range(int(min(turn, RENEWAL_WAIT_MAX) / RENEWAL_NAP)):
+                if not any(loop is here and keeper.is_overdue() for keeper, loop in KEEPERS.copy().items()):
+                    break
+                await asyncio.sleep(RENEWAL_NAP)
         self.turn_began = self.turn_began or time.monotonic()
 
     async def perform(self, effect: Effect) -> object:
@@ -72,7 +82,8 @@ class AsyncExchange(Exchange[AsyncConnection, T]):
             return await self.invoke(effect)
         if not isinstance(effect, Sleep):
             return await self.connection.perform(effect) if self.connection else None
-        await self.share_loop()
+        if not effect.seconds:
+            await self.share_loop()
         # It polls, because `close` may come from another thread or loop.
         while not self.finished and (seconds := self.nap()):  # noqa: ASYNC110
             await asyncio.sleep(seconds)
@@ -226,6 +237,8 @@ async def hold(
     try:
         await complete(pool, keeper.acquire(), kind)
         renewals, guarding = asyncio.create_task(renew()), asyncio.create_task(guard())
+        KEEPERS[keeper] = asyncio.get_running_loop()
+        renewals.add_done_callback(lambda _: KEEPERS.pop(keeper))
         yield lease
     except asyncio.CancelledError:
         # Only the guard's own cancellation becomes the error below.
@@ -251,6 +264,18 @@ def has_cancelled(guard: asyncio.Task[bool] | None) -> bool:
 def count_cancellations(task: asyncio.Task[Any] | None) -> int:
     """Python 3.10 does not count them."""
     return task.cancelling() if sys.version_info >= (3, 11) and task else 0
+
+
+async def await_cleanup(task: asyncio.Task[Any]) -> None:
+    """Gives a cancelled task a limited time to end, even if the caller is cancelled meanwhile."""
+    end, cancellation = time.monotonic() + GRACE, None
+    while not task.done() and (left := end - time.monotonic()) > 0:
+        try:
+            await asyncio.wait([task], timeout=left)
+        except asyncio.CancelledError as error:
+            cancellation = error
+    if cancellation:
+        raise cancellation
 
 
 class Handle:
@@ -339,15 +364,21 @@ class AsyncQueue(Handle):
             except (Exception, SystemExit) as error:
                 return error
 
+        def cancel(task: asyncio.Task[Any]) -> None:
+            # The end of `asyncio.run` cancels every task, and a second cancellation would interrupt a cleanup.
+            if not (count_cancellations(serving) and count_cancellations(task)):
+                task.cancel()
+
         async def call_in_time(job: _coordination.Job) -> object:
-            # A hung handler may ignore its cancellation, so nothing waits for that.
+            # A hung handler may ignore its cancellation, so it gets a task that can be left behind.
             RELEASES.add(calling := asyncio.create_task(call(job)))
             calling.add_done_callback(RELEASES.discard)
             try:
                 await asyncio.wait([calling], timeout=worker.max_time)
+                return calling.result() if calling.done() else worker.overtime()
             finally:
-                calling.cancel()
-            return calling.result() if calling.done() else worker.overtime()
+                cancel(calling)
+                await await_cleanup(calling)
 
         async def run(keeper: JobKeeper, ahead: list[asyncio.Task[None]]) -> None:
             failure = None
@@ -369,7 +400,7 @@ class AsyncQueue(Handle):
                         _, running = await asyncio.wait(running, return_when=asyncio.FIRST_COMPLETED)
             except asyncio.CancelledError:
                 for task in running:
-                    task.cancel()
+                    cancel(task)
                 raise
             finally:
                 worker.stopping = True

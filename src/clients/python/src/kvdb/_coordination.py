@@ -88,7 +88,7 @@ class QueueCounts:
     """In seconds."""
 
 
-# A job, the most that can have passed of its lease, and whether its previous lease ended without a result.
+# A job, the most that can have passed of its lease, and whether it must run alone.
 Delivery = tuple[Job, Stopwatch, bool]
 
 
@@ -305,7 +305,7 @@ def lease_job(
         taking = queue.call("POST", "/take", query=asked, wait=wait, has_overdue_lease=has_overdue_lease, **options)
         yield Undo(partial(give_back, queue, taking))
         try:
-            job, replayed, lease_ended = yield from taking.complete(decode_take)
+            job, replayed, alone = yield from taking.complete(decode_take)
             # Another worker may have the job by now. Without an idempotency key, the answer cannot be an old one.
             if job and (replayed or since.elapsed() > float(ttl or JOB_TTL_DEFAULT) / 2):
                 since, query = Stopwatch(), {"receipt": job.receipt, "ttl": ttl}
@@ -322,7 +322,7 @@ def lease_job(
             raise
         if job:
             remember_ttl(queue, job.receipt, ttl)
-            return job, since, lease_ended
+            return job, since, alone
         if not patience.left():
             break
     return None
@@ -422,12 +422,13 @@ def decode_holder(response: Response) -> Holder | None:
 
 
 def decode_take(response: Response) -> tuple[Job | None, bool, bool]:
-    """Returns the job, whether the response is a replay, and whether the job's previous lease ended."""
+    """Returns the job, whether the response is a replay, and whether the job must run alone."""
     if response.status == 204:
         return None, False, False
     fields = parse_wire(response.body)
     job = Job(fields["id"], fields["receipt"], int(fields["attempt"]), payload_of(fields))
-    return job, REPLAYED in response.headers, fields.get("lease_ended", False)
+    # Nodes of 0.7 do not say if the job has an attempt to spare.
+    return job, REPLAYED in response.headers, fields.get("alone", fields.get("lease_ended", False))
 
 
 def decode_allowance(response: Response) -> Allowance:

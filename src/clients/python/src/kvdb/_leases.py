@@ -83,6 +83,9 @@ class Keeper(ABC):
     def left(self) -> float:
         return self.ttl * USABLE - self._since.elapsed()
 
+    def is_overdue(self) -> bool:
+        return not self.loss and self._since.elapsed() > self.ttl / 2
+
     def is_over(self) -> bool:
         if self.EXPIRES and not self._stopped and self.left() <= 0:
             self._lose("it was not renewed in time")

@@ -59,7 +59,7 @@ class JobKeeper(Keeper):
 
     def __init__(self, queue: Scope, ttl: int, delivery: Delivery) -> None:
         super().__init__(queue, ttl)
-        # A job whose lease has ended may have killed its worker, so it runs alone.
+        # A job that may have killed a worker runs alone, so that another crash affects no other job.
         self.job, self._since, self.runs_alone = delivery
         self.is_settled = False
 
@@ -68,7 +68,7 @@ class JobKeeper(Keeper):
 
     def is_overdue(self) -> bool:
         """The other half of the lease is a margin for a take that is already on its way."""
-        return not self.is_settled and not self.loss and self._since.elapsed() > self.ttl / 2
+        return not self.is_settled and super().is_overdue()
 
     def reject(self, error: KvdbError) -> None:
         # Nobody can take the job during its lease, so the handler has used the receipt, as in a script.
