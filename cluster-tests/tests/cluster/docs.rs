@@ -96,6 +96,7 @@ fn libraries(text: &str) -> Vec<Step> {
 fn replacements(cluster: &Cluster) -> Vec<(&'static str, String)> {
     let address = |id: u64| cluster.url(id).trim_start_matches("http://").to_owned();
     vec![
+        ("$EXAMPLES", Scenario::checkout().join("deploy/examples").display().to_string()),
         (".localhost:7411", address(1).replace("127.0.0.1", ".localhost")),
         ("localhost:7400", address(1)),
         ("localhost:7411", address(1)),
@@ -131,28 +132,29 @@ fn the_manual_lists_every_metric() {
 }
 
 #[test]
-fn the_index_of_the_script_api_lists_every_name() {
-    let page =
-        fs::read_to_string(Scenario::checkout().join("docs/reference/lua-index.md")).unwrap();
-    let sources =
-        ["src", "deploy"].map(|under| tidy::read(&Scenario::checkout(), under, &["kvdb.d.luau"]));
-    let (_, table) = sources
-        .iter()
-        .flatten()
-        .find_map(|file| file.text.split_once("declare kvdb: {\n"))
-        .unwrap();
-    let fields = table
-        .lines()
-        .take_while(|line| *line != "}")
-        .filter_map(|line| line.strip_prefix('\t')?.split_once(": "));
-    let names: Vec<_> =
-        fields.map(|(name, _)| name).filter(|name| !name.starts_with(['\t', '-'])).collect();
-    assert!(names.len() > 25, "{names:?}");
-    let is_listed = |name: &&str| {
-        ["`", "(", "."].iter().any(|end| page.contains(&format!("`kvdb.{name}{end}")))
-    };
-    let missing: Vec<_> = names.into_iter().filter(|name| !is_listed(name)).collect();
-    assert!(missing.is_empty(), "not in docs/reference/lua-index.md: {missing:?}");
+fn the_lua_reference_has_a_heading_for_every_function() {
+    let read = |path: &str| fs::read_to_string(Scenario::checkout().join(path)).unwrap();
+    let (page, types) = (read("docs/reference/lua-api.md"), read("src/engine/script/kvdb.d.luau"));
+    let (_, table) = types.split_once("declare kvdb: {\n").unwrap();
+    let lines = table.lines().take_while(|line| *line != "}");
+    let fields = lines.filter(|line| !line.trim().starts_with("--"));
+    let (mut parent, mut headings) = ("", Vec::new());
+    for (field, kind) in fields.filter_map(|line| line.strip_prefix('\t')?.split_once(": ")) {
+        match field.strip_prefix('\t') {
+            Some(name) if kind.contains("->") => {
+                headings.push(format!("### kvdb.{parent}.{name}\n"))
+            }
+            Some(_) => {}
+            None => {
+                parent = field;
+                // A table such as `kvdb.json` needs only the headings of its functions.
+                headings.push(format!("### kvdb.{field}{}", if kind == "{" { "" } else { "\n" }));
+            }
+        }
+    }
+    assert!(headings.len() > 60, "{headings:?}");
+    headings.retain(|heading| !page.contains(heading));
+    assert!(headings.is_empty(), "not in docs/reference/lua-api.md: {headings:?}");
 }
 
 #[test]

@@ -212,8 +212,9 @@ class Cluster:
 
 
 def configuration(language, proxy, upstreams, certificates):
-    """Returns a block of the guide with local addresses, ports and certificates."""
-    (block,) = code_blocks(GUIDE.read_text(), language)
+    """Returns a file of deploy/proxies with local addresses, ports and certificates."""
+    name = {"nginx": "nginx.conf", "caddyfile": "Caddyfile", "haproxy": "haproxy.cfg"}[language]
+    block = (GUIDE.parents[2] / "deploy/proxies" / name).read_text()
     listener = {
         "nginx": ("listen 443 ", f"listen {proxy.address} "),
         "caddyfile": ("kvdb.example.com:443 ", f"https://{proxy.address} "),

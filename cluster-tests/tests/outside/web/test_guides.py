@@ -1,4 +1,4 @@
-"""The JavaScript and Python examples of the guides, against the apps that the same guides create."""
+"""The JavaScript and Python examples of the guides, against the apps that the same guides use."""
 
 import json
 import re
@@ -14,6 +14,7 @@ from playwright.sync_api import expect
 from servers import GUIDE, HOST, child, code_blocks, tool, wait_for
 
 CLIENTS = GUIDE.parents[2] / "src/clients"
+EXAMPLES = GUIDE.parents[2] / "deploy/examples"
 # The functions that the guides leave to the reader.
 PAGE = """<output></output><script>
     const show = (text) => { document.querySelector("output").value = text; };
@@ -35,24 +36,12 @@ def block(guide, language, marker):
     return source
 
 
-def saved(guide, path, marker):
-    """Returns the file that a guide saves at a path. `marker` selects one of several."""
-    text = GUIDE.with_name(guide).read_text()
-    files = re.findall(rf"^\$ cat >\S*{re.escape(path)} <<'END'\n(.*?)^END$", text, re.MULTILINE | re.DOTALL)
-    (file,) = [file for file in files if marker in file]
-    return file
-
-
 def send(page, method, path, form=None):
     page.evaluate(SEND, [method, path, form])
 
 
 def deploy_desk(app, folder):
-    files = {
-        "app.toml": saved("live.md", "app.toml", "by_owner"),
-        "scripts/api.luau": saved("live.md", "api.luau", "kvdb.live()"),
-    }
-    return app.deploy(write_files(folder, files))
+    return app.deploy(shutil.copytree(EXAMPLES / "desk", folder, dirs_exist_ok=True))
 
 
 def test_a_page_follows_its_tickets_until_the_logout(app, page, tmp_path):
@@ -139,12 +128,12 @@ def test_a_page_uploads_a_file_to_the_store(app, page, stack, tmp_path):
     threading.Thread(target=store.serve_forever).start()
     stack.callback(store.shutdown)
     url = f"http://{HOST}:{store.server_port}/drive"
-    settings, count = re.subn(r"https://[^\"]+", url, saved("files.md", "app.toml", "endpoints.files"))
+    shutil.copytree(EXAMPLES / "drive", tmp_path, dirs_exist_ok=True)
+    settings, count = re.subn(r"https://[^\"]+", url, (tmp_path / "app.toml").read_text())
     assert count == 1
     files = {
         "app.toml": settings,
-        "scripts/api.luau": saved("files.md", "api.luau", "SIZE_MAX"),
-        "public/index.html": f"<script>{blocks('files.md', 'js')[0]}</script>",
+        "public/index.html": '<script type=module>import {upload} from "/upload.js"; window.upload = upload</script>',
     }
     store.app = app.deploy(write_files(tmp_path, files), S3_ACCESS_KEY="made-up", S3_SECRET_KEY="made-up").url
     page.goto(store.app)

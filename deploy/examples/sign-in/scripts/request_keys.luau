@@ -1,0 +1,1 @@
+kvdb.send("provider", {method = "GET", path = "/jwks"}, {reply = "store_keys"})
