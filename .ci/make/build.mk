@@ -42,6 +42,13 @@ release: setup setup-release ## Build the release binary, and print its path
 	@$(call profile_flags,release) $(RELEASE_CARGO) build --locked --workspace --bin kvdb --release
 	@echo "$(CARGO_TARGET_DIR)/release/kvdb"
 
+.PHONY: book
+book: setup-book ## Build the manual as a site with search, and print its path
+	@deploy/package/book.py target/book
+
+# These targets build the book too.
+package package-test test-nightly: setup-book
+
 # Packs the release build, unless the command line names a PROFILE.
 PACKAGE_PROFILE := $(if $(filter command,$(origin PROFILE)),$(PROFILE),release)
 PACKAGES_DIR := $(or $(PACKAGES),$(CARGO_TARGET_DIR)/$(PACKAGE_PROFILE)/packages)
