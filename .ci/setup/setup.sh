@@ -16,6 +16,7 @@ cd "$(dirname "$(realpath "$0")")/../.."
 
 cache="${KVDB_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/kvdb}"
 jemalloc=$cache/jemalloc/libjemalloc_pic.a
+announced=
 
 say() { printf 'setup: %s\n' "$*" >&2; }
 die() { say "$*"; exit 1; }
@@ -54,11 +55,6 @@ has_venv() { python3 -c 'import ensurepip' 2>/dev/null; }
 
 has_requests() { python3 -c 'import requests' 2>/dev/null || /usr/bin/python3 -c 'import requests' 2>/dev/null; }
 
-# sudo may be installed for other users only, and can ask for a password only in a terminal.
-can_be_root() {
-    [ "$(id -u)" = 0 ] || sudo -n true 2>/dev/null || { [ -t 0 ] && command -v sudo >/dev/null && sudo -v; }
-}
-
 as_root() {
     if [ "$(id -u)" = 0 ]; then "$@"; else sudo "$@"; fi
 }
@@ -89,11 +85,20 @@ install_command() {
     echo "$command"
 }
 
-can_install() { command -v apt-get >/dev/null && can_be_root; }
+# Succeeds if the given packages can be installed. It names them first, so that the user knows why sudo asks for a password.
+can_install() {
+    command -v apt-get >/dev/null || return 1
+    [ "$(id -u)" != 0 ] || return 0
+    command -v sudo >/dev/null || return 1
+    [[ " $announced " == *" $* "* ]] || say "packages are missing, so this will try: sudo $(install_command "$@")"
+    announced+=" $*"
+    # sudo may be installed for other users only, and can ask for a password only in a terminal.
+    sudo -n true 2>/dev/null || { [ -t 0 ] && sudo -v; }
+}
 
 # Installs Debian packages, or says what to do if that is not possible.
 install() {
-    can_install || die "packages are missing. As root: $(install_command "$@")"
+    can_install "$@" || die "packages are missing. As root: $(install_command "$@")"
     say "installing $*"
     # apt cannot run twice at once, as it would under `make -j`.
     as_root flock /etc/apt apt-get update -qq
@@ -138,7 +143,7 @@ report_missing() { say "could not install $1, so some tests or benchmarks will b
 # Installs packages one by one, because some Debian versions lack one of them.
 install_each() {
     local package
-    can_install || die "packages are missing. As root: $(install_command "$@")"
+    can_install "$@" || die "packages are missing. As root: $(install_command "$@")"
     for package in "$@"; do
         (install "$package") || report_missing "$package"
     done
@@ -162,11 +167,12 @@ disable_new_services() {
     done
 }
 
-# Runs a command while packages cannot start services. Debian starts a server when it installs it, which would
+# Runs a command, whose arguments are packages, while those cannot start services.
+# Debian starts a server when it installs it, which would
 # occupy a port and use processor time. The subshell keeps the trap, and a `die`, from the rest of this script.
 without_services() (
     policy=/usr/sbin/policy-rc.d ours=''
-    if ! can_install; then
+    if ! can_install "${@:2}"; then
         "$@"
         return
     fi
@@ -197,7 +203,7 @@ install_packages() {
     has_libclang        || missing+=(libclang-dev)
     command -v micromamba >/dev/null || find_rocksdb_tools
     # bindgen searches more places than the check above, so the build may still work.
-    if [ "${missing[*]}" = libclang-dev ] && ! can_install; then
+    if [ "${missing[*]}" = libclang-dev ] && ! can_install libclang-dev; then
         say "libclang was not found. If the build fails, set LIBCLANG_PATH, or as root: $(install_command libclang-dev)"
         return
     fi
@@ -209,7 +215,10 @@ link_jemalloc() {
     local library
     library=/usr/lib/$(uname -m)-linux-gnu/libjemalloc_pic.a
     [ ! -d "${jemalloc%/*}" ] || return 0
-    [ -e "$library" ] || ! can_install || (install libjemalloc-dev) || true
+    # The package is optional, so it is not worth a password. Without a terminal as its input, `install` asks for none.
+    if [ ! -e "$library" ]; then
+        (can_install libjemalloc-dev && install libjemalloc-dev) </dev/null || say "continuing without the optional libjemalloc-dev"
+    fi
     mkdir -p "${jemalloc%/*}"
     [ ! -e "$library" ] || ln -sf "$library" "$jemalloc"
 }

@@ -385,14 +385,48 @@ fn links_of_documents_lead_somewhere() {
             let dir = path.parent().unwrap();
             let links = document.text.split("](").skip(1).filter_map(|rest| rest.split_once(')'));
             for (link, _) in links {
-                let file = link.split('#').next().unwrap();
-                if !link.contains("://") && !file.is_empty() && !dir.join(file).exists() {
+                let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
+                let target = if file.is_empty() { path.clone() } else { dir.join(file) };
+                let is_there =
+                    target.exists() && (anchor.is_empty() || has_heading(&target, anchor));
+                if !link.contains("://") && !is_there {
                     failures.push(format!("{}: nothing is at `{link}`", document.path));
                 }
             }
         }
     }
     assert_none(&failures);
+}
+
+/// Returns true if GitHub and mdBook give this anchor to a heading of the page.
+fn has_heading(page: &Path, anchor: &str) -> bool {
+    let text = std::fs::read_to_string(page).unwrap();
+    text.lines().filter(|line| line.starts_with('#')).any(|line| {
+        let words = line.replace(|c: char| !c.is_alphanumeric() && !" -_".contains(c), "");
+        words.trim().to_lowercase().replace(' ', "-") == anchor
+    })
+}
+
+#[test]
+fn the_contents_list_every_page() {
+    let contents = std::fs::read_to_string(checkout().join("docs/README.md")).unwrap();
+    let pages = tidy::read(&checkout(), "docs", &[".md"]);
+    let names = pages.iter().filter_map(|page| page.path.strip_prefix("docs/"));
+    let missing =
+        names.filter(|name| *name != "README.md" && !contents.contains(&format!("]({name})")));
+    assert_none(&missing.map(|name| format!("add {name} to docs/README.md")).collect::<Vec<_>>());
+}
+
+#[test]
+fn the_setup_names_its_packages_before_it_uses_sudo() {
+    // The functions simulate an ordinary user on Debian, whom sudo rejects.
+    let script = "id() { echo 1000; }; apt-get() { false; }; sudo() { echo SUDO; false; }
+        export -f id apt-get sudo; CXX=missing .ci/setup/setup.sh 2>&1";
+    let output =
+        Command::new("bash").args(["-c", script]).current_dir(checkout()).output().unwrap();
+    let printed = String::from_utf8(output.stdout).unwrap();
+    let (before, _) = printed.split_once("SUDO").unwrap_or_default();
+    assert!(before.contains("sudo apt-get install g++"), "{printed}");
 }
 
 #[test]
