@@ -633,6 +633,14 @@ load_app() {
     done
 }
 
+# Runs the workload derived from TPC-C, whose driver has no TLS.
+load_orders() {
+    local step tpcc=(env PYTHONPATH=cluster-tests/bench python3 -m tpcc --small --folder "$dir/rows" --program "$bin")
+    "${tpcc[@]}" --help >/dev/null || { say "  no orders and payments: they need Python 3.10"; return; }
+    say "  orders and payments"
+    for step in write load drive; do "${tpcc[@]}" "$step" --url "$(url "$(leader)")" >/dev/null; done
+}
+
 load() {
     local calls
     choose_load
@@ -643,6 +651,7 @@ load() {
     [ -n "$ca" ] || unset KVDB_CA
     say "  an app"
     load_app >/dev/null
+    [ -n "$ca" ] || load_orders
     for calls in "${loads[@]}"; do
         say "  $calls"
         # shellcheck disable=SC2086 # several arguments

@@ -26,6 +26,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import BinaryIO
 
+from tpcc.consistency import check_consistency
+from tpcc.systems import Kvdb, drive
+from tpcc.workload import FULL, SMALL, write_population
+
 # The arguments of `kvdb bench` for each load, and the allocations per operation above which --check fails.
 LOADS: dict[str, tuple[str, int]] = {
     "transfer": ("--script transfer", 70),
@@ -37,6 +41,7 @@ LOADS: dict[str, tuple[str, int]] = {
 SCRIPTS = ("no-library", "library", "changing", "record", "reads", "loop")
 # This load writes keys under a trigger. The baseline has none, so pass one binary twice to see what the trigger costs.
 FEED = "feed"
+TPCC = {"tpcc": FULL, "tpcc-small": SMALL}
 NODES = (1, 2, 3)
 TOTAL = "all nodes"
 PRINT_TOTALS = "stats_print:true,stats_print_opts:gablxeh"
@@ -204,6 +209,8 @@ def run_variation(cluster: Cluster, variation: Variation, seconds: float) -> int
 
 def run_load(generator: str, cluster: Cluster, load: str, seconds: float) -> int:
     """Returns the number of operations."""
+    if load in TPCC:
+        return drive(Kvdb(cluster.url, generator), TPCC[load], CLIENTS, seconds, time.time_ns())[0]
     if load in VARIATIONS:
         return run_variation(cluster, VARIATIONS[load], seconds)
     work = LOADS[load][0] if load in LOADS else f"--bucket bench --script {load} --arg id={{key}} --in-flight 10"
@@ -274,9 +281,17 @@ def compare(binaries: list[str], load: str, rounds: int, seconds: float) -> None
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
         runs = (running(own, Path(folder) / str(at), load, is_baseline=at == 0) for at, own in enumerate(binaries))
         clusters = [stack.enter_context(run) for run in runs]
+        databases = [Kvdb(cluster.url, own) for cluster, own in zip(clusters, binaries, strict=True)]
+        if size := TPCC.get(load):
+            write_population(Path(folder), size)
+            old, new = (database.load(Path(folder)) for database in databases)
+            say(f"\n{load}: `kvdb load` took {old:.1f} s with the baseline and {new:.1f} s now, ratio {new / old:.2f}")
         for number in range(rounds):
             order = 1 if number % 2 == 0 else -1
             pairs.append([measure(generator, cluster, load, seconds) for cluster in clusters[::order]][::order])
+        if size:
+            for database in databases:
+                check_consistency(database.rows, size)
     say(f"\n{load + ', µs per operation':<34}{'baseline':>10}{'now':>10}{'ratio':>8}  range of {rounds} pairs")
     for kind in sorted(pairs[0][0], key=lambda kind: (":" not in kind, kind)):
         old, new = (statistics.median(pair[side][kind] for pair in pairs) for side in (0, 1))
@@ -284,6 +299,9 @@ def compare(binaries: list[str], load: str, rounds: int, seconds: float) -> None
             ratios = [pair[1][kind] / pair[0][kind] for pair in pairs if pair[0][kind]]
             spread = f"{min(ratios):.2f} to {max(ratios):.2f}"
             say(f"{kind:<34}{old:>10.1f}{new:>10.1f}{statistics.median(ratios):>8.2f}  {spread}")
+    # Counting the allocations would load the population four more times.
+    if size:
+        return
     counts = [allocations(generator, own, load, is_baseline=at == 0) for at, own in enumerate(binaries)]
     say(f"{'allocations, all nodes':<34}" + "".join(f"{'-':>10}" if own is None else f"{own:>10.1f}" for own in counts))
 
@@ -307,7 +325,7 @@ def main() -> None:
     mode = parser.add_mutually_exclusive_group(required=True)
     mode.add_argument("--baseline", help="the binary to compare with; it also generates the load")
     mode.add_argument("--check", action="store_true", help="only compare the allocations with their limits")
-    others = [*VARIATIONS, *SCRIPTS, FEED]
+    others = [*VARIATIONS, *SCRIPTS, FEED, *TPCC]
     parser.add_argument("--loads", help=f"some of {','.join(LOADS)}; with --baseline also {','.join(others)}")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=3)

@@ -1,0 +1,1 @@
+"""A workload derived from TPC-C, for the app in `deploy/examples/wholesale` and for PostgreSQL."""
