@@ -9,7 +9,7 @@ use std::process::{Command, ExitCode};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Parser, Subcommand};
-use cluster_tests::process::binary;
+use cluster_tests::process::{binary, released_binary};
 use cluster_tests::scenario::Scenario;
 
 use crate::databases::postgres;
@@ -260,7 +260,9 @@ fn measure(row: &Row, testbed: &mut Testbed) -> RowResult {
     let series = testbed.series.clone();
     let measured = catch_unwind(AssertUnwindSafe(|| (row.measure)(testbed)));
     let measured = measured.unwrap_or_else(|_| Err("it panicked, see above".to_owned()));
-    let result = row.result(measured);
+    let (ours, released) =
+        (build_note(&binary()), released_binary().as_deref().and_then(build_note));
+    let result = row.result(measured).for_builds(ours.as_deref(), released.as_deref());
     if !result.note.is_empty() {
         print_progress(&format!("   {}", result.note));
     }
@@ -299,17 +301,23 @@ fn versions() -> Vec<(String, String)> {
     described.collect()
 }
 
-/// Describes the measured binary: its profile, from the directory's name, and the commit of the checkout.
+/// Returns how a binary was built, which make notes in `BINARY.build`. An older note is about another build.
+fn build_note(binary: &Path) -> Option<String> {
+    let note = PathBuf::from(format!("{}.build", binary.display()));
+    let modified = |path: &Path| path.metadata().and_then(|file| file.modified()).ok();
+    let text = std::fs::read_to_string(&note).ok()?;
+    (modified(&note)? >= modified(binary)?).then(|| text.trim().to_owned())
+}
+
+/// Describes the measured binary: how it was built, and the commit of the checkout.
 fn build() -> String {
-    let binary = binary();
-    let profile = binary.parent().and_then(Path::file_name).unwrap_or_default().to_string_lossy();
+    let note = build_note(&binary()).unwrap_or_else(|| "unknown profile".to_owned());
     let git = Command::new("git")
         .args(["describe", "--always", "--dirty"])
         .current_dir(Scenario::checkout())
         .output();
     let commit = git.map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned());
-    let pgo = if rows::has_pgo() { "" } else { " with PGO=0" };
-    format!("profile {profile}{pgo}, commit {}", commit.unwrap_or_default())
+    format!("{note}, commit {}", commit.unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -360,6 +368,18 @@ mod tests {
         };
         assert!(!measure(&failing, &mut testbed).is_measured());
         assert_eq!(testbed.series, others);
+    }
+
+    #[test]
+    fn a_build_is_unknown_without_a_current_note() {
+        let dir = tempfile::tempdir().unwrap();
+        let binary = dir.path().join("kvdb-0.7");
+        let file = std::fs::File::create(&binary).unwrap();
+        assert_eq!(build_note(&binary), None);
+        std::fs::write(dir.path().join("kvdb-0.7.build"), "profile release with PGO\n").unwrap();
+        assert_eq!(build_note(&binary).unwrap(), "profile release with PGO");
+        file.set_modified(SystemTime::now() + Duration::from_secs(1)).unwrap();
+        assert_eq!(build_note(&binary), None);
     }
 
     #[test]

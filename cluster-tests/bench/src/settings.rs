@@ -13,7 +13,8 @@ pub const CLIENTS: usize = 64;
 pub const IN_FLIGHT: usize = 40;
 
 /// The rows that are quoted most.
-const MAIN_ROWS: [&str; 7] = [
+const MAIN_ROWS: [&str; 8] = [
+    "tpcc-postgres",
     "transfer-valkey",
     "transfer-postgres",
     "stream-valkey",

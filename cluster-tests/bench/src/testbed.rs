@@ -56,12 +56,8 @@ pub struct Testbed {
     pub million_keys: Option<(KvdbCluster, EtcdCluster)>,
     /// The clusters of the rows with 5 million keys.
     pub large: Option<LargeClusters>,
-    /// The RealWorld example with few and with many articles.
-    pub articles: Option<KvdbCluster>,
     /// The name of an aged workload and its node, between the idle row and the busy row of that workload.
     pub aged: Option<(&'static str, KvdbCluster)>,
-    /// True while KVdb and etcd have the records of YCSB.
-    pub has_records: bool,
     runs: u64,
     /// Runtime for all calls that are not load: start, fill, ask for the status.
     pub runtime: Runtime,
@@ -87,9 +83,7 @@ impl Testbed {
             valkey: None,
             million_keys: None,
             large: None,
-            articles: None,
             aged: None,
-            has_records: false,
             runs: 0,
             runtime,
             run_dir,
@@ -166,12 +160,10 @@ impl Testbed {
         self.large = None;
         self.ours = None;
         self.released = None;
-        self.articles = None;
         self.aged = None;
         self.etcd = None;
         self.valkey = None;
         self.million_keys = None;
-        self.has_records = false;
     }
 
     /// Returns a different seed for each load.

@@ -38,8 +38,6 @@ impl Endpoint {
 /// The grants to all contenders of a run, warm-up included.
 #[derive(Default)]
 pub struct Grants {
-    /// Their number.
-    pub count: Cell<u64>,
     last_token: Cell<u64>,
 }
 
@@ -75,7 +73,6 @@ impl Client for Contender {
         let acquire = format!("acquire?wait={}", CALL_MAX.as_secs());
         let token = self.lock.post::<Grant>(&acquire, "").await?.token;
         let last = self.grants.last_token.replace(token);
-        self.grants.count.set(self.grants.count.get() + 1);
         let release = self.lock.post::<Release>(&format!("release?token={token}"), "").await?;
         if token <= last {
             return Err(format!("token {token} was granted after {last}"));

@@ -63,14 +63,6 @@ impl EtcdChannel {
         answer.kvs.into_iter().next().ok_or_else(missing)
     }
 
-    /// Reads up to `limit` keys from a key on, before `end`, linearizable.
-    pub async fn scan(&mut self, key: &str, end: &str, limit: i64) -> Result<usize, String> {
-        let (key, range_end) = (key.into(), end.into());
-        let request = RangeRequest { key, range_end, limit, serializable: false };
-        let answer: RangeResponse = self.unary("/etcdserverpb.KV/Range", request).await?;
-        Ok(answer.kvs.len())
-    }
-
     /// Runs a transaction; the answer says whether its conditions held.
     pub async fn transact(&mut self, request: TxnRequest) -> Result<TxnResponse, String> {
         self.unary("/etcdserverpb.KV/Txn", request).await
@@ -167,11 +159,8 @@ impl Client for EtcdClient {
                 let key = sized_key(self.random.below(keys));
                 self.etcd.put(&key, self.random.value_of(bytes)).await
             }
-            Operation::Transfer(accounts) | Operation::SkewedTransfer(accounts) => {
-                let (from, to) = match self.operation {
-                    Operation::SkewedTransfer(_) => self.random.skewed_pair(accounts),
-                    _ => self.random.pair(accounts),
-                };
+            Operation::Transfer(accounts) => {
+                let (from, to) = self.random.pair(accounts);
                 self.etcd.transfer(&account(from), &account(to)).await
             }
             Operation::PutOnce(_) => Err("etcd has no idempotency keys".to_owned()),

@@ -27,18 +27,12 @@ pub struct ResponseHeader {
     pub revision: i64,
 }
 
-/// Reads a key, or a range of keys.
+/// Reads a key.
 #[derive(Clone, PartialEq, Message)]
 pub struct RangeRequest {
-    /// The key, or the first one of the range.
+    /// The key.
     #[prost(bytes = "vec", tag = "1")]
     pub key: Vec<u8>,
-    /// The key behind the range; empty for one key.
-    #[prost(bytes = "vec", tag = "2")]
-    pub range_end: Vec<u8>,
-    /// Maximum number of keys; 0 for all.
-    #[prost(int64, tag = "3")]
-    pub limit: i64,
     /// Read the state of this member, instead of a linearizable read.
     #[prost(bool, tag = "7")]
     pub serializable: bool,
@@ -224,13 +218,6 @@ mod tests {
     fn put_is_encoded_as_etcd_reads_it() {
         let put = PutRequest { key: b"k".into(), value: b"vv".into() };
         assert_eq!(put.encode_to_vec(), [0x0a, 1, b'k', 0x12, 2, b'v', b'v']);
-    }
-
-    #[test]
-    fn a_range_is_encoded_as_etcd_reads_it() {
-        let (key, range_end) = (b"k".into(), b"l".into());
-        let range = RangeRequest { key, range_end, limit: 9, serializable: false };
-        assert_eq!(range.encode_to_vec(), [0x0a, 1, b'k', 0x12, 1, b'l', 0x18, 9]);
     }
 
     #[test]

@@ -57,10 +57,7 @@ impl KvdbRequests {
 /// Returns the bucket that holds the keys of an operation.
 fn bucket_of(operation: Operation) -> &'static str {
     match operation {
-        Operation::Transfer(_)
-        | Operation::SkewedTransfer(_)
-        | Operation::Count(_)
-        | Operation::Script(..) => BANK,
+        Operation::Transfer(_) | Operation::Count(_) | Operation::Script(..) => BANK,
         Operation::Put(_) | Operation::PutOnce(_) | Operation::PutSized(..) | Operation::Get(_) => {
             VALUES
         }
@@ -85,12 +82,9 @@ impl RequestGenerator for KvdbRequests {
                 format!("/{bucket}/{}", sized_key(self.random.below(keys)))
             }
             Operation::Get(keys) => format!("/{bucket}/{}", key(self.random.below(keys))),
-            Operation::Transfer(accounts) | Operation::SkewedTransfer(accounts) => {
+            Operation::Transfer(accounts) => {
                 request.method = "POST";
-                let (from, to) = match self.operation {
-                    Operation::SkewedTransfer(_) => self.random.skewed_pair(accounts),
-                    _ => self.random.pair(accounts),
-                };
+                let (from, to) = self.random.pair(accounts);
                 let (from, to) = (account(from), account(to));
                 format!("/{bucket}/scripts/transfer?from={from}&to={to}&amount=1")
             }
@@ -113,9 +107,7 @@ impl RequestGenerator for KvdbRequests {
             Operation::Put(_) | Operation::PutSized(..) => true,
             Operation::PutOnce(_) => answer.header("idempotency-replayed").is_none(),
             Operation::Get(_) => answer.body.len() == VALUE_BYTES,
-            Operation::Transfer(_) | Operation::SkewedTransfer(_) | Operation::Script(..) => {
-                answer.body == b"1"
-            }
+            Operation::Transfer(_) | Operation::Script(..) => answer.body == b"1",
             Operation::Count(_) => {
                 std::str::from_utf8(answer.body).is_ok_and(|n| n.parse::<u64>().is_ok())
             }
@@ -130,7 +122,6 @@ impl LineGenerator for KvdbRequests {
     fn next_line(&mut self, _serial: u64, text: &mut String) {
         let (from, to) = match self.operation {
             Operation::Transfer(accounts) => self.random.pair(accounts),
-            Operation::SkewedTransfer(accounts) => self.random.skewed_pair(accounts),
             Operation::Script(name, keys) => {
                 let key = key(self.random.below(keys));
                 let _ = write!(text, r#"{{"run":"{name}","params":{{"id":"{name}:{key}"}}}}"#);
@@ -233,7 +224,7 @@ mod tests {
         let put = line(Operation::Put(1));
         assert_eq!(put["set"], "k000000000000000");
         assert_eq!(put["value"].as_str().unwrap().len(), VALUE_BYTES);
-        let transfer = line(Operation::SkewedTransfer(2));
+        let transfer = line(Operation::Transfer(2));
         assert_eq!(
             (transfer["run"].as_str(), transfer["params"]["amount"].as_u64()),
             (Some("transfer"), Some(1))

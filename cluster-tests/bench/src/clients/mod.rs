@@ -17,6 +17,5 @@ pub mod valkey;
 pub mod valkey_queue;
 pub mod viewers;
 pub mod watchers;
-pub mod ycsb;
 
 pub use input::{BALANCE, Operation, RandomData, VALUE_BYTES, account, key, sized_key};

@@ -60,7 +60,6 @@ impl ValkeyCommands {
                 return Ok(Reply::Integer(1));
             }
             Operation::Transfer(accounts) => self.random.pair(accounts),
-            Operation::SkewedTransfer(accounts) => self.random.skewed_pair(accounts),
             Operation::PutOnce(_)
             | Operation::PutSized(..)
             | Operation::Get(_)

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
 
-use crate::clients::ycsb::{RECORD_BYTES, record};
 use crate::clients::{BALANCE, RandomData, VALUE_BYTES, account, key};
 use crate::progress::print_progress;
 
@@ -34,8 +33,6 @@ pub enum ValueKind {
     Random(usize),
     /// The balance of an account.
     Balance,
-    /// A record of YCSB.
-    Record,
 }
 
 impl Dataset {
@@ -49,11 +46,6 @@ impl Dataset {
         Dataset { bucket, keys: 0..accounts, kind: ValueKind::Balance }
     }
 
-    /// Records of YCSB, numbered from 0.
-    pub fn records(bucket: &'static str, records: u64) -> Self {
-        Dataset { bucket, keys: 0..records, kind: ValueKind::Record }
-    }
-
     /// Returns the keys and values of a part of the range.
     pub fn pairs(&self, part: Range<u64>) -> impl Iterator<Item = (String, String)> {
         let kind = self.kind;
@@ -61,7 +53,6 @@ impl Dataset {
         part.map(move |number| match kind {
             ValueKind::Random(bytes) => (key(number), random.value_of(bytes).to_owned()),
             ValueKind::Balance => (account(number), BALANCE.to_string()),
-            ValueKind::Record => (record(number), random.value_of(RECORD_BYTES).to_owned()),
         })
     }
 }

@@ -16,7 +16,6 @@ use super::cluster::{DatabaseCluster, READY, wait_until_idle};
 use super::dataset::{Dataset, ValueKind, in_batches};
 use super::wait::POLL;
 use crate::clients::kvdb_http::{BANK, COUNT, TRANSFER, VALUES, transaction};
-use crate::clients::ycsb::RECORD_BYTES;
 use crate::processes::die_with_parent;
 use crate::progress::print_progress;
 
@@ -184,7 +183,6 @@ impl DatabaseCluster for KvdbCluster {
             nodes.map(|id| self.cluster.at(id, &format!("/{}", data.bucket))).collect();
         let operations = match data.kind {
             ValueKind::Random(bytes) => operations_for(bytes),
-            ValueKind::Record => operations_for(RECORD_BYTES),
             ValueKind::Balance => OPERATIONS_MAX,
         };
         let (http, data) = (self.cluster.http.clone(), data.clone());

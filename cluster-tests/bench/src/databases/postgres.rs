@@ -18,10 +18,12 @@ use crate::processes::{Process, find_program, require_program};
 use crate::settings::KEYS;
 
 /// With `mmap`, a killed server leaves no shared memory behind.
-const SETTINGS: [&str; 5] = [
+const SETTINGS: [&str; 7] = [
     "listen_addresses=127.0.0.1",
     "unix_socket_directories=",
-    "shared_buffers=256MB",
+    "shared_buffers=1GB",
+    "max_wal_size=4GB",
+    "max_connections=200",
     "dynamic_shared_memory_type=mmap",
     "synchronous_standby_names=ANY 1 (left_standby, right_standby)",
 ];
@@ -100,6 +102,11 @@ impl PostgresServers {
         );
         fs::write(dir.join("transfer.sql"), script).map_err(|error| error.to_string())?;
         Ok(own)
+    }
+
+    /// Returns the URL of the primary's database.
+    pub fn url(&self) -> String {
+        format!("postgresql://bench@127.0.0.1:{}/postgres", self.port)
     }
 
     /// Runs transfers, and returns their number per second.

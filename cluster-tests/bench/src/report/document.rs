@@ -13,33 +13,29 @@ const RESULTS_TEMPLATE: &str = include_str!("results.md");
 const SIZE_UNITS: [&str; 2] = ["KiB", "MiB"];
 
 /// The rows with which the page opens. Each is described without reference to another row.
-const HEADLINE: [(&str, &str, &str); 10] = [
+const HEADLINE: [(&str, &str, &str); 9] = [
+    ("tpcc-postgres", "Orders and payments, derived from TPC-C", "PostgreSQL"),
     ("transfer-valkey", "Bank transfer by a script", "Valkey"),
-    ("record-valkey", "Update of a 1 KB JSON record, pipelined", "Valkey"),
     ("put-grpc", "Write of 256 bytes", "etcd"),
     ("get-leader", "Linearizable read", "etcd"),
     ("outage", "Pause in writes when the leader is killed", "etcd"),
+    ("record-valkey", "Update of a 1 KB JSON record, pipelined", "Valkey"),
     ("stream-valkey", "Bank transfer, pipelined", "Valkey"),
-    ("transfer-postgres", "Bank transfer by a script", "PostgreSQL"),
-    ("transfer-etcd", "Bank transfer by a script", "etcd"),
     ("put-p50", "Median latency of a write, one client", "etcd"),
     ("memory", "Memory with a million keys and a 64 MiB cache", "etcd"),
 ];
 
-/// The rows outside `APPS` in which another system may be faster. The page lists those in which it was.
-const LOSSES: [(&str, &str, &str); 14] = [
+/// The rows outside the other tables in which another system may be faster. The page lists those in which it was.
+const LOSSES: [(&str, &str, &str); 11] = [
+    ("tpcc-load", "Load of 1.1 million rows", "PostgreSQL"),
     ("rank-valkey", "Set a score and get its rank among 10,000", "Valkey"),
-    ("transfer-valkey", "Bank transfer by a script", "Valkey"),
-    ("stream-valkey", "Bank transfer, pipelined", "Valkey"),
     ("library-valkey", "Script with a library, pipelined", "Valkey"),
-    ("record-valkey", "Update of a 1 KB JSON record, pipelined", "Valkey"),
     ("reads-valkey", "Fifty reads and a write, pipelined", "Valkey"),
     ("loop-valkey", "Loop of 3,000 steps, pipelined", "Valkey"),
     ("put-64-kib", "Write of 64 KiB", "etcd"),
     ("queue-valkey", "Push, take and acknowledge a job", "Valkey"),
     ("queue-postgres", "Push, take and acknowledge a job", "PostgreSQL"),
     ("lock-etcd", "Grants of one lock to 64 contenders", "etcd"),
-    ("get-100-ms", "Linearizable read at a round trip of 100 ms", "etcd"),
     ("app-file", "Static file of 256 bytes, one node", "nginx"),
     ("get-nginx", "Read of 256 bytes, one node", "nginx"),
 ];
@@ -60,12 +56,6 @@ const APPS: [(&str, &str, &str); 4] = [
 const LARGE: [(&str, &str, &str); 2] = [
     ("five-million", "Write of 256 bytes to one of 5 million keys", "50,000 keys"),
     ("five-million-get", "Read of one of 5 million keys", "50,000 keys"),
-];
-
-/// The rows about aged data.
-const AGED: [(&str, &str, &str); 2] = [
-    ("aged-issues", "The 20 newest open issues", "Fresh data"),
-    ("aged-issues-busy", "The same during updates", "Fresh data"),
 ];
 
 /// The rows with a delay between the nodes.
@@ -90,14 +80,20 @@ fn fill(template: &str, results: &Results, plots: &[Plot]) -> String {
     let mut rows = results.rows.clone();
     rows.retain(|row| row.rounds.len() != 1 || SIZE_UNITS.contains(&row.unit.as_str()));
     let ours = results.versions.iter().find(|(name, _)| name == "KVdb");
-    let lost: Vec<_> = rows.iter().filter(|row| is_lost(row)).cloned().collect();
+    let lost: Vec<_> = rows.iter().filter(|row| is_lost(row) && !is_level(row)).cloned().collect();
+    let ratio_of = |name| {
+        rows.iter()
+            .find(|row| row.name == name)
+            .map_or_else(|| "not measured".to_owned(), judged_ratio)
+    };
     let parts = [
+        ("transfer-postgres", ratio_of("transfer-postgres")),
+        ("transfer-etcd", ratio_of("transfer-etcd")),
         ("version", ours.map_or_else(|| "KVdb".to_owned(), |(_, number)| format!("KVdb {number}"))),
         ("headline", selection(&HEADLINE, &rows)),
         ("losses", selection(&LOSSES, &lost)),
         ("apps", selection(&APPS, &rows)),
         ("large", selection(&LARGE, &rows)),
-        ("aged", selection(&AGED, &rows)),
         ("distance", selection(&DISTANCE, &rows)),
         ("table", table(&rows)),
         ("notes", notes(&rows) + &omitted(results)),
@@ -113,6 +109,18 @@ fn fill(template: &str, results: &Results, plots: &[Plot]) -> String {
     text
 }
 
+/// Returns true if the interval of the ratio includes 1, at the two decimals that `results.md` shows.
+fn is_level(row: &RowResult) -> bool {
+    median_interval(row.rounds.iter().map(Round::ratio))
+        .is_some_and(|(low, high)| low < 1.005 && high >= 0.995)
+}
+
+/// Formats the ratio for a page that shows no intervals.
+fn judged_ratio(row: &RowResult) -> String {
+    let ratio = format_figure(Summary::of(&row.rounds).ratio);
+    if is_level(row) { format!("**level** ({ratio})") } else { format!("**{ratio}**") }
+}
+
 /// Returns true if KVdb has the lower rate, or takes more time or space.
 fn is_lost(row: &RowResult) -> bool {
     let ratio = Summary::of(&row.rounds).ratio;
@@ -121,7 +129,8 @@ fn is_lost(row: &RowResult) -> bool {
 
 fn selection(selected: &[(&str, &str, &str)], rows: &[RowResult]) -> String {
     let line = |(name, what, peer): (&str, &str, &str)| {
-        let [ours, theirs, ratio] = figures(rows.iter().find(|row| row.name == name)?);
+        let row = rows.iter().find(|row| row.name == name)?;
+        let ([ours, theirs, _], ratio) = (figures(row), judged_ratio(row));
         Some(format!("| {what} | {ours} | {peer}: {theirs} | {ratio} |\n"))
     };
     let lines: String = selected.iter().copied().filter_map(line).collect();
@@ -277,10 +286,9 @@ mod tests {
     fn only_lower_rates_and_longer_times_are_listed_as_losses() {
         let losses = |ours| {
             let row = |name| example_row(name, &[(ours, 2.0); 2]);
-            let rows =
-                vec![row("put-64-kib"), RowResult { unit: "ms".into(), ..row("get-100-ms") }];
+            let rows = vec![row("put-64-kib"), RowResult { unit: "s".into(), ..row("tpcc-load") }];
             let table = fill("{{losses}}", &Results { rows, ..Results::default() }, &[]);
-            ["64 KiB", "100 ms"].map(|name| table.contains(name))
+            ["64 KiB", "million rows"].map(|name| table.contains(name))
         };
         assert_eq!([losses(1.0), losses(3.0)], [[true, false], [false, true]]);
     }
@@ -295,18 +303,30 @@ mod tests {
     }
 
     #[test]
-    fn each_headline_is_a_row() {
-        let is_row = |name: &str| ROWS.iter().any(|row| row.name == name);
-        let mut selected =
-            [&HEADLINE[..], &LOSSES, &APPS, &LARGE, &AGED, &DISTANCE].into_iter().flatten();
-        assert_eq!(selected.find(|(name, ..)| !is_row(name)), None);
+    fn a_ratio_whose_interval_includes_one_is_level_and_no_loss() {
+        let page = |best| {
+            let pairs = [(0.8, 1.0), (0.9, 1.0), (best, 1.0)];
+            let rows = ["put-grpc", "put-64-kib"].map(|name| example_row(name, &pairs)).into();
+            let text = document(&Results { rows, ..Results::default() });
+            ["**level** (0.90)", "Write of 64 KiB"].map(|part| text.contains(part))
+        };
+        assert_eq!([page(1.1), page(0.99)], [[true, false], [false, true]]);
+    }
+
+    #[test]
+    fn each_selected_row_exists_and_is_in_one_table() {
+        let mut unused: std::collections::BTreeSet<_> = ROWS.iter().map(|row| row.name).collect();
+        let mut selected = [&HEADLINE[..], &LOSSES, &APPS, &LARGE, &DISTANCE].into_iter().flatten();
+        assert_eq!(selected.find(|(name, ..)| !unused.remove(name)), None);
     }
 
     #[test]
     fn the_readme_repeats_the_first_five_rows_of_the_page() {
         let page = include_str!("../../../../docs/performance.md");
         let table = page.split("\n\n").find(|block| block.starts_with("| Workload")).unwrap();
-        assert_eq!(table.lines().count(), HEADLINE.len() + 2);
+        let all = include_str!("../../results.md");
+        let measured = HEADLINE.iter().filter(|(name, ..)| all.contains(&format!("| `{name}` |")));
+        assert_eq!(table.lines().count(), measured.count() + 2);
         // The blank line ends the README's table, so that it can have no unchecked row.
         let rows = table.lines().take(2 + 5).collect::<Vec<_>>().join("\n") + "\n\n";
         assert!(include_str!("../../../../README.md").contains(&rows), "copy this:\n{rows}");

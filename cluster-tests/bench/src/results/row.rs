@@ -27,6 +27,17 @@ pub struct RowResult {
 const SIGNIFICANT_ROUNDS: usize = 6;
 
 impl RowResult {
+    /// Takes the target from a comparison with the last release, unless both builds are known and equal. PGO alone gains
+    /// enough to hide a regression.
+    #[must_use]
+    pub fn for_builds(self, ours: Option<&str>, released: Option<&str>) -> Self {
+        if !self.name.ends_with("-released") || (ours.is_some() && ours == released) {
+            return self;
+        }
+        let peer = format!("{}; no verdict, because the builds are unequal or unknown", self.peer);
+        RowResult { peer, direction: Direction::Reported, ..self }
+    }
+
     /// Returns true if the row has figures, whether or not they meet its target.
     pub fn is_measured(&self) -> bool {
         !self.rounds.is_empty()
@@ -124,6 +135,21 @@ mod tests {
         assert_eq!(verdict("put-released", &slower), ("slower", true));
         assert_eq!(verdict("put-released", &slower[1..]), ("short", false));
         assert_eq!(verdict("put-grpc", &level), ("short", false));
+    }
+
+    #[test]
+    fn only_equal_builds_get_a_verdict_against_the_release() {
+        let verdicts = |name, ours, released| {
+            [&[(5.0, 1.0); 6][..], &[(1.0, 2.0); 6], &[]]
+                .map(|pairs| example_row(name, pairs).for_builds(ours, released).verdict())
+        };
+        let (pgo, plain) = (Some("profile release with PGO"), Some("profile release without PGO"));
+        assert_eq!(verdicts("put-released", pgo, pgo), ["ok", "slower", "failed"]);
+        for (ours, released) in [(pgo, plain), (plain, pgo), (pgo, None), (None, pgo), (None, None)]
+        {
+            assert_eq!(verdicts("put-released", ours, released), ["-", "-", "failed"]);
+            assert_eq!(verdicts("put-grpc", ours, released), ["ok", "short", "failed"]);
+        }
     }
 
     #[test]

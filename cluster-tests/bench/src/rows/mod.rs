@@ -26,14 +26,13 @@ mod sizes;
 mod streams;
 mod table;
 mod tls;
+mod tpcc;
 mod watches;
 mod web;
 mod writes;
-mod ycsb;
 
 pub(crate) use aged::AgingBuckets;
 pub use rates::measure_by_clients;
-pub(crate) use row::has_pgo;
 pub use row::{Measured, Row};
 pub use table::ROWS;
 

@@ -126,37 +126,13 @@ pub(super) fn hot_counter(testbed: &mut Testbed) -> Result<Measured, String> {
     )
 }
 
-fn put_by(testbed: &mut Testbed, clients: usize, put: Operation) -> Result<Measured, String> {
-    let plan = testbed.settings.closed(clients);
+pub(super) fn put_64_kib(testbed: &mut Testbed) -> Result<Measured, String> {
+    let (plan, put) = (testbed.settings.closed(CLIENTS), Operation::PutSized(KEYS, 64 << 10));
     rounds(
         testbed,
         |testbed| Ok(testbed.load_kvdb(&plan, put, Nodes::Leader)?.per_second()),
         |testbed| Ok(testbed.load_etcd(&plan, put, Nodes::Leader)?.per_second()),
     )
-}
-
-pub(super) fn put_256_clients(testbed: &mut Testbed) -> Result<Measured, String> {
-    put_by(testbed, 256, PUT)
-}
-
-pub(super) fn put_1024_clients(testbed: &mut Testbed) -> Result<Measured, String> {
-    put_by(testbed, 1024, PUT)
-}
-
-fn put_bytes(testbed: &mut Testbed, bytes: usize) -> Result<Measured, String> {
-    put_by(testbed, CLIENTS, Operation::PutSized(KEYS, bytes))
-}
-
-pub(super) fn put_16_bytes(testbed: &mut Testbed) -> Result<Measured, String> {
-    put_bytes(testbed, 16)
-}
-
-pub(super) fn put_4_kib(testbed: &mut Testbed) -> Result<Measured, String> {
-    put_bytes(testbed, 4 << 10)
-}
-
-pub(super) fn put_64_kib(testbed: &mut Testbed) -> Result<Measured, String> {
-    put_bytes(testbed, 64 << 10)
 }
 
 /// Measures the throughput for several numbers of clients, for the plot: PUT on KVdb and etcd, SET on Valkey.

@@ -1,7 +1,5 @@
 //! A row of the table.
 
-use cluster_tests::process::released_binary;
-
 use crate::results::RowResult;
 use crate::stats::{Direction, Round};
 use crate::testbed::Testbed;
@@ -51,7 +49,7 @@ impl Row {
         RowResult {
             name: self.name.to_owned(),
             what: self.what.to_owned(),
-            peer: self.peer_in_this_run(),
+            peer: self.peer.to_owned(),
             unit: self.unit.to_owned(),
             direction: self.direction,
             target: self.target,
@@ -59,18 +57,4 @@ impl Row {
             note,
         }
     }
-
-    /// Describes the other side, and says so if it is a release that lacks the optimization of our build.
-    fn peer_in_this_run(&self) -> String {
-        // The Makefile gives this suffix to a release that it builds with PGO=0.
-        let lacks_pgo =
-            released_binary().is_some_and(|path| path.to_string_lossy().ends_with("-without-pgo"));
-        let is_unequal = self.name.ends_with("-released") && has_pgo() && lacks_pgo;
-        format!("{}{}", self.peer, if is_unequal { ", built without PGO" } else { "" })
-    }
-}
-
-/// Returns true unless make has built our binary with `PGO=0`.
-pub(crate) fn has_pgo() -> bool {
-    !std::env::var("PGO").is_ok_and(|pgo| pgo == "0")
 }

@@ -75,15 +75,3 @@ pub(super) fn script(testbed: &mut Testbed, name: &'static str) -> Result<Measur
     )?;
     Ok(rounds.into())
 }
-
-pub(super) fn transfer_skewed(testbed: &mut Testbed) -> Result<Measured, String> {
-    testbed.kvdb()?.insert(&Dataset::accounts(BANK, ACCOUNTS))?;
-    let rounds = testbed.settings.rounds;
-    let rounds = testbed.measure_rounds(
-        rounds,
-        |testbed| stream(testbed, Operation::SkewedTransfer(ACCOUNTS)),
-        |testbed| stream(testbed, TRANSFER),
-    )?;
-    check_sum_of(testbed, ACCOUNTS)?;
-    Ok(rounds.into())
-}

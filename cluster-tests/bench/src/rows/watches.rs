@@ -54,10 +54,6 @@ fn beside_idle(testbed: &mut Testbed, count: usize) -> Result<Measured, String> 
     Ok(testbed.measure_rounds(rounds, watched, puts)?.into())
 }
 
-pub(super) fn thousand(testbed: &mut Testbed) -> Result<Measured, String> {
-    beside_idle(testbed, 1000)
-}
-
 pub(super) fn ten_thousand(testbed: &mut Testbed) -> Result<Measured, String> {
     beside_idle(testbed, WATCHERS)
 }
