@@ -39,9 +39,10 @@ build() (
         { git show "$commit:Cargo.toml" | tables 0; tables 1 <Cargo.toml; } >"$work/Cargo.toml"
         cp -r .cargo "$work/"
         # Up to 0.6 this package is the whole server, which today's profile would leave unoptimized.
-        options=(--config "profile.$profile.package.kvdb.opt-level=1")
+        [ -f "$work/src/core/Cargo.toml" ] || options=(--config "profile.$profile.package.kvdb.opt-level=1")
     fi
-    # The result goes elsewhere, so that it does not replace the current binary.
+    # The result goes elsewhere, so that it does not replace the current binary. In the shared build directory, the names
+    # of a crate's files depend on its version, so they do not replace the current ones either.
     export CARGO_BUILD_BUILD_DIR=$CARGO_TARGET_DIR CARGO_TARGET_DIR=$work/target CARGO_INCREMENTAL=0
     cd "$work"
     # This is the release's own script. Up to 0.5 it has only this path, and later releases have a link there.

@@ -39,9 +39,8 @@ async fn the_program_of_an_outage_passes_on_0_5_too_releases() {
     let scenario = Scenario::begin("released-outage");
     let mut cluster = Launch::of(3).binary(&binary).start(&scenario).await;
     let (name, folder) = ("queue_outage.session", scenario.dir().join("sessions"));
-    let mut files = super::folders("edge").into_iter().map(|folder| folder.join(name));
     std::fs::create_dir(&folder).unwrap();
-    std::fs::copy(files.find(|file| file.exists()).unwrap(), folder.join(name)).unwrap();
+    std::fs::copy(path("0.7", "edge").join(name), folder.join(name)).unwrap();
     let failures = sessions::run_folder(&scenario, &mut cluster, &folder).await.failures;
     assert!(failures.is_empty(), "\n{}", failures.join("\n"));
 }

@@ -138,7 +138,10 @@ async fn restores_whole(release: &Release, archive: &str, options: &[&str]) {
     check_responses(&cluster, 1, &reads.collect::<String>()).await;
     // The responses to the writes of earlier releases have revisions from before the restore.
     if release.cluster_version >= 4 {
-        check_responses(&cluster, 1, &read(&data.join("writes.jsonl"))).await;
+        // The policy of a new bucket shows its revision, which depends on the time of the restore.
+        let writes = read(&data.join("writes.jsonl"));
+        let writes = writes.split_inclusive('\n').filter(|line| !line.contains("?policy"));
+        check_responses(&cluster, 1, &writes.collect::<String>()).await;
     }
 }
 
@@ -287,6 +290,12 @@ async fn check_responses(cluster: &Cluster, id: u64, exchanges: &str) {
         let mut answer: String = reply.body.iter().copied().map(char::from).collect();
         if let Some(request_id) = reply.header("x-kvdb-request-id") {
             answer = answer.replace(request_id, "REQUEST");
+        }
+        if exchange.answer.contains("RECEIPT")
+            && let Ok(job) = serde_json::from_str::<Value>(&answer)
+            && let Some(receipt) = job["receipt"].as_str()
+        {
+            answer = answer.replace(receipt, "RECEIPT");
         }
         let mut headers = exchange.answer_headers.iter();
         let same = reply.status == exchange.status

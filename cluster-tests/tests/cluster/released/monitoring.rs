@@ -95,13 +95,14 @@ fn log_lines(file: &str) -> impl Iterator<Item = (&str, &str)> {
     file.lines().filter_map(|line| line.split_once(": "))
 }
 
-/// Makes the nodes redirect, forward, run a slow script, and refuse connections.
+/// Makes the nodes redirect, forward, run a slow script, hold a due job, and refuse connections.
 async fn cause_requests(cluster: &mut Cluster, leader: u64) {
     let follower = cluster.others(leader).into_iter().next().expect("there are three nodes");
     cluster.create_bucket(leader, "b", "").await;
     cluster.put_script(leader, "b", "slow", SCRIPT).await;
     cluster.http.get(cluster.at(follower, "/b/scripts/slow")).follow().expect(200).await;
     cluster.http.put(cluster.at(follower, "/b/k"), "v").expect(200).await;
+    cluster.http.post(cluster.at(leader, "/-/buckets/b/queues/q/push"), "job").expect(200).await;
 
     let pid = cluster.process(follower).pid().to_string();
     let limit = format!("--nofile={FILES}");

@@ -92,6 +92,8 @@ class Node(Server):
         if "kvdb.presign" in functions:
             s3 = {"region": "here", "access_key": "id", "secret_key": "${KEY}"}
             config["endpoints"]["store"] = {"url": f"http://{mock}/store", "s3": s3}
+        if "kvdb.changes" in functions:
+            config["triggers"] = {"record": {"prefix": "covered", "script": "trigger", "on": ["set"]}}
         if "kvdb.index" in functions:
             config["indexes"] = INDEXES
             for name, definition in INDEXES.items():

@@ -21,13 +21,12 @@ MANUAL = Path(__file__).resolve().parents[4] / "docs/reference/lua-api.md"
 
 # Intended changes since the latest release, as (pattern of the case, pattern of the place, reason).
 # Each also belongs in docs/releases.md. Empty the list after a release.
-INTENDED = [
-    (r"^kvdb\.list\(", r"/results/0/array$", "An empty list was encoded as an object, and any other as an array."),
-]
+INTENDED = []
 
 WITHOUT_EXAMPLE = {
     "error": "It never returns. The examples of pcall and xpcall call it.",
     "coroutine.yield": "It needs a coroutine. The example of coroutine.resume calls it.",
+    "kvdb.changes": "It needs a trigger. The examples that write the key `covered` fire scripts/trigger.luau.",
 }
 
 

@@ -195,7 +195,7 @@ async fn commands_work(old: &Release) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_starts_above_a_bucket_that_follows_a_raised_one_ci() {
+async fn a_copy_starts_above_a_bucket_that_follows_a_raised_one_releases() {
     let Some(released) = release("0.6") else { return };
     let mut shell = Shell::start(&released).await;
     shell.upgrade().await;
