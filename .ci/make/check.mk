@@ -17,13 +17,13 @@ build-tests: build setup-nextest
 
 .PHONY: check-full
 check-full: ## Run CI and the nightly checks: the whole outside suites, more campaigns, rustdoc, and the harness's own tests
-	@.ci/run test-nightly test-overload nightly-campaigns docs
+	@.ci/run test-nightly test-default-election test-overload nightly-campaigns docs
 
 .PHONY: release-check
 release-check: ## Run every check, with fresh seeds or SEED=n; three to four hours, as root
-	@seed=$(or $(SEED),$$((SRANDOM % 1000000))); KVDB_NO_SKIPS=1 .ci/steps.sh release-check advisories check-full \
+	@seed=$(FRESH_SEED); KVDB_NO_SKIPS=1 .ci/steps.sh release-check advisories "check-full SEED=$$seed" \
 		test-releases release-campaigns test-full bench-check \
-		"fuzz SEED=$$seed" "operations SEED=$$seed SEEDS=40" "faults FAILPOINTS=1 SEED=$$seed" \
+		"fuzz SEED=$$seed" "operations SEED=$$seed SEEDS=40" \
 		"jepsen FAILPOINTS=1 MINUTES=5 SEED=$$seed" "jepsen PROGRESS=1 SEED=$$seed" "mutants SEED=$$seed" package-test test-shipped
 
 .PHONY: test-extra
@@ -33,6 +33,11 @@ test-extra: build setup-nextest setup-released setup-clients ## Run the tests th
 .PHONY: test-nightly
 test-nightly: build setup-nextest setup-released setup-clients setup-generated ## Run the tests that check-full adds; T=console selects by name
 	@$(NEXTEST) --lib --test cluster --test end --profile nightly $(T)
+
+# Fewer tests run at once than in `make test`, because a leader that waits too long for a core is now replaced.
+.PHONY: test-default-election
+test-default-election: build setup-nextest setup-tests ## Run the cluster tests of `make test` with the default election timeout; needs an idle machine
+	@KVDB_TEST_DEFAULT_ELECTION=1 $(NEXTEST) --test cluster --test-threads 2 $(T)
 
 # One run for each suite, because each has its own pytest.ini.
 .PHONY: test-overload

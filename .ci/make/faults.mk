@@ -16,31 +16,47 @@ jepsen: $(JEPSEN_BUILD) $(if $(filter mixed,$(KNOBS)),setup-released) ## Run a f
 		$(call comma_flag,WORKLOADS,workloads) $(call comma_flag,HISTORIES,histories) $(call comma_flag,SECONDS,seconds) \
 		$(call comma_flag,KNOBS,knobs) $(if $(PROGRESS),--progress) $(call comma_flag,LOAD,load) $(call comma_flag,RTT,rtt)
 
+# CI always uses this seed, so that a failure points to the commit.
 SHORT_SEED := 20261124
+CAMPAIGN_SEED := $(or $(SEED),$(SHORT_SEED))
+FRESH_SEED = $(or $(SEED),$$((SRANDOM % 1000000)))
 SHORT = $(JEPSEN) run --seed $(SHORT_SEED) --seconds 20
 
-# The campaigns of each tier, always with the same faults. Several at a time: each has its own namespaces, and limits its request rate.
+# The campaigns of each tier run several at a time: each has its own namespaces, and limits its request rate.
 TOGETHER := --no-print-directory --jobs 4 --keep-going --output-sync
 .PHONY: short-campaigns nightly-campaigns release-campaigns
 short-campaigns: build setup-lab setup-released
 	@$(MAKE) $(TOGETHER) campaign-ci mixed-campaign-$(LATEST_RELEASE)
 
-nightly-campaigns: build setup-lab
-	@$(MAKE) $(TOGETHER) $(addprefix campaign-,nightly progress jobs indexes moves coordination distance slow-reads resolver)
-	@$(MAKE) --no-print-directory campaign-overload
-	@# This runs several clusters at full speed, which would starve the campaigns. Seven seeds take every kind of step.
-	@$(OPERATIONS) --seeds 7
-	@$(OPERATIONS) --seeds 1 --setup continuous,s3 --steps full
+# A history draws only a few kinds of faults, so `faults` injects each kind once. The kinds that it lacks have named campaigns.
+# `overload` and `operations` run at full speed, which would starve the other campaigns. Seven seeds take every kind of step.
+nightly-campaigns: build-mutants setup-lab ## Run the nightly campaigns and every kind of fault, with a fresh seed or SEED=n
+	@export SEED=$(FRESH_SEED); echo "to repeat this run: make nightly-campaigns SEED=$$SEED"; \
+		.ci/steps.sh "nightly-campaigns SEED=$$SEED" nightly-histories campaign-overload nightly-faults nightly-operations
+
+HANGS := sync-hang-one sync-hang-leader disk-hang-leader
+.PHONY: nightly-histories nightly-faults nightly-operations
+nightly-histories:
+	@$(MAKE) $(TOGETHER) $(addprefix campaign-,nightly progress jobs indexes moves coordination distance slow-reads resolver $(HANGS))
+
+campaign-nightly nightly-faults: FAILPOINTS := 1
+nightly-faults:
+	@$(JEPSEN) faults --seed $(CAMPAIGN_SEED)
+
+nightly-operations:
+	@$(OPERATIONS) --seed $(CAMPAIGN_SEED) --seeds 7
+	@$(OPERATIONS) --seed $(CAMPAIGN_SEED) --setup continuous,s3 --steps full
 
 release-campaigns: build setup-lab setup-all-released
 	@$(MAKE) $(TOGETHER) $(addprefix mixed-campaign-,$(filter-out $(LATEST_RELEASE),$(RELEASES)))
 
-ONE_HISTORY := --seed $(SHORT_SEED) --histories 1 --nodes 3
+ONE_HISTORY := --seed $(CAMPAIGN_SEED) --histories 1 --nodes 3
 CAMPAIGN.ci := --seed $(SHORT_SEED) --histories 2
-CAMPAIGN.nightly := --seed 20261126 --histories 2
+CAMPAIGN.nightly := --seed $(CAMPAIGN_SEED) --histories 2
 CAMPAIGN.progress := $(ONE_HISTORY) --progress --faults partition-leader --load idle --rtt 200
 CAMPAIGN.overload := $(ONE_HISTORY) --progress --faults overload --load idle --rtt 0
 CAMPAIGN.resolver := $(ONE_HISTORY) --progress --faults slow-resolver --load idle --rtt 0
+$(foreach fault,$(HANGS),$(eval CAMPAIGN.$(fault) := $(ONE_HISTORY) --progress --faults $(fault) --load idle --rtt 0))
 CAMPAIGN.distance := $(ONE_HISTORY) --workloads register,counter,append --faults distance,pause-leader,partition-leader,rolling-restart
 CAMPAIGN.slow-reads := $(ONE_HISTORY) --workloads idempotent,append,bank,set --faults slow-reads,kill-leader,rolling-restart
 CAMPAIGN.jobs := $(ONE_HISTORY) --workloads jobs,watch,app,half

@@ -16,13 +16,21 @@ pub fn sized<T>(small: T, full: T) -> T {
 ///
 /// With the default options, a leader that gets no core for 1.2 seconds is replaced, which fails the requests of that
 /// moment, and any script that waits 100 ms for a core adds an entry to its bucket's log. A killed leader is still
-/// replaced at once. The higher tiers and the campaigns test the defaults.
+/// replaced at once. The higher tiers and the campaigns test the defaults, and `make test-default-election` repeats
+/// these tests with the default election timeout.
 pub(crate) fn tolerant_options() -> &'static [(&'static str, &'static str)] {
+    const NO_SLOW_SCRIPTS: (&str, &str) = ("KVDB_SCRIPT_SLOW_MS", "600000");
     let tiers = ["_timed", "_ci", "_sample", "_timed_on_disk", "_nightly", "_releases"];
     let applies = env::var("NEXTEST_BINARY_ID").is_ok_and(|id| id.ends_with("::cluster"))
         && env::var("NEXTEST_TEST_NAME")
             .is_ok_and(|name| !tiers.iter().any(|end| name.ends_with(end)));
-    if applies { &[("KVDB_ELECTION_MS", "3000"), ("KVDB_SCRIPT_SLOW_MS", "600000")] } else { &[] }
+    if !applies {
+        &[]
+    } else if env::var_os("KVDB_TEST_DEFAULT_ELECTION").is_some() {
+        &[NO_SLOW_SCRIPTS]
+    } else {
+        &[NO_SLOW_SCRIPTS, ("KVDB_ELECTION_MS", "3000")]
+    }
 }
 
 /// Records in the file `KVDB_SKIPS` that the running test is skipped, so that `.ci/nextest.sh` does not count it as passed.

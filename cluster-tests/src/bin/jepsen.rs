@@ -239,13 +239,19 @@ fn in_the_lab(work: impl AsyncFnOnce(&Isolation) -> ExitCode) -> ExitCode {
     })
 }
 
+/// Returns an error message if the machine cannot inject one of these kinds, and `KVDB_NO_SKIPS` is set.
+fn forbidden_skip(kinds: &[&nemesis::Kind], isolation: &Isolation) -> Option<String> {
+    std::env::var_os("KVDB_NO_SKIPS")?;
+    let missing = kinds.iter().find_map(|kind| isolation.has(kind.needs).err())?;
+    Some(format!("KVDB_NO_SKIPS is set, but faults would be skipped: {missing}"))
+}
+
 async fn run(settings: &Settings, isolation: &Isolation) -> ExitCode {
     if settings.kinds.iter().all(|kind| isolation.has(kind.needs).is_err()) {
         return wrong("this machine can do none of these faults");
     }
-    let missing = settings.kinds.iter().find_map(|kind| isolation.has(kind.needs).err());
-    if let Some(missing) = missing.filter(|_| std::env::var_os("KVDB_NO_SKIPS").is_some()) {
-        return wrong(&format!("KVDB_NO_SKIPS is set, but faults would be skipped: {missing}"));
+    if let Some(reason) = forbidden_skip(&settings.kinds, isolation) {
+        return wrong(&reason);
     }
     match campaign::campaign(settings, isolation).await {
         Ok(totals) => {
@@ -257,6 +263,9 @@ async fn run(settings: &Settings, isolation: &Isolation) -> ExitCode {
 }
 
 async fn faults(trial: &Trial, isolation: &Isolation) -> ExitCode {
+    if let Some(reason) = forbidden_skip(&trial.kinds, isolation) {
+        return wrong(&reason);
+    }
     let tried = campaign::try_faults(trial, isolation).await;
     campaign::print_line(&tried.to_string());
     passed(tried.passed())
