@@ -113,7 +113,7 @@ fn builtin_module(host: &Host, lua: &Lua, modules: &[Table], name: &[u8]) -> mlu
 }
 
 /// Resolves `./x` and `../x`, and takes `a.b` for `a/b` unless a script has that name. A script under `vendor/` finds the
-/// others there by their own names, unless the bucket has such a name too.
+/// others there by their own names, but only if nothing else has that name.
 fn module_name(host: &Host, lua: &Lua, name: &Value) -> mlua::Result<ScriptName> {
     let Some(text) = string_or_none(name) else {
         let got = type_name(name);
@@ -124,25 +124,26 @@ fn module_name(host: &Host, lua: &Lua, name: &Value) -> mlua::Result<ScriptName>
     let is_relative = text.starts_with("./") || text.starts_with("../");
     let text = if is_relative { resolve(lua, &text)? } else { text };
     let name = ScriptName::parse(&text).map_err(|error| raise(lua, &error.to_string()))?;
-    let exists =
-        |name| Ok::<_, mlua::Error>(find(host, name)?.is_some() || init_of(host, name)?.is_some());
-    let nested = text.contains('.').then(|| text.replace('.', "/"));
-    let vendored = with_caller(lua, |script| {
-        is_vendored(script).then(|| format!("vendor/{}", nested.as_ref().unwrap_or(&text)))
-    });
-    let others: Vec<_> =
-        nested.iter().chain(&vendored).filter_map(|other| ScriptName::parse(other).ok()).collect();
-    if is_relative
-        || others.is_empty()
-        || find(host, &name)?.is_some()
-        || (nested.is_none() && exists(&name)?)
-    {
+    let exists = |name: &ScriptName| {
+        Ok::<_, mlua::Error>(find(host, name)?.is_some() || init_of(host, name)?.is_some())
+    };
+    if is_relative || is_library(&text) {
         return Ok(name);
     }
-    for other in &others {
-        if exists(other)? {
-            return Ok(other.clone());
-        }
+    let path = text.replace('.', "/");
+    if path != text
+        && let Ok(nested) = ScriptName::parse(&path)
+        && find(host, &name)?.is_none()
+        && exists(&nested)?
+    {
+        return Ok(nested);
+    }
+    if with_caller(lua, is_vendored)
+        && let Ok(vendored) = ScriptName::parse(&format!("vendor/{path}"))
+        && !exists(&name)?
+        && exists(&vendored)?
+    {
+        return Ok(vendored);
     }
     Ok(name)
 }

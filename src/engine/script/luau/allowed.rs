@@ -26,7 +26,7 @@ pub(super) const GLOBALS: &[&str] = &[
 ];
 
 /// The libraries that scripts have, and the names in each.
-pub(super) const LIBRARIES: &[(&str, &[&str])] = &[
+pub(in crate::script) const LIBRARIES: &[(&str, &[&str])] = &[
     (
         "bit32",
         &[

@@ -178,12 +178,14 @@ impl Budget {
         self.check_running()?;
         let used = lua.used_memory();
         self.peak_bytes.set(self.peak_bytes.get().max(used));
-        if used > self.collect_bytes.get() {
-            self.collect_garbage(lua)?;
-        }
         let large = used > self.idle_bytes.get() + LARGE_HEAP_BYTES;
         let weight = self.step_weight.get().max(if large { LARGE_HEAP_WEIGHT } else { 1 });
         self.last_step.set((used, weight));
+        if used > self.collect_bytes.get() {
+            // The next iteration of a loop may reach the same size, and needs another collection.
+            self.last_step.set(NO_STEP);
+            self.collect_garbage(lua)?;
+        }
         self.spend(1, weight).inspect_err(|_| self.note_location(lua))?;
         Ok(VmState::Continue)
     }

@@ -345,7 +345,7 @@ impl Walk<'_> {
             self.copy(parts.array.cast(), array_bytes);
             let mut start = parts.nodes.cast::<u8>();
             for node in (0..nodes).map(|at| parts.nodes.add(at)) {
-                // The collector marks the key of a nil value as dead, at any time. That is no change.
+                // The collector marks the key of a nil value as dead, at any time. That can only change the order of fields that are added later.
                 if (*node).value.2 == ffi::LUA_TNIL
                     && c_int::from((*node).key_type_and_next[0] & 15) >= ffi::LUA_TSTRING
                 {

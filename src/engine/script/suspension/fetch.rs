@@ -3,8 +3,12 @@
 //! A run on changed data may not repeat an earlier request, for example because a loop skips an item. The random values that were sent
 //! with that request would then go to the next item. Instead they are *withdrawn*, and the script runs again without them.
 
+use std::collections::BTreeMap;
+
 use kvdb_core::kv::jobs::{Endpoint, Request, Response, Send};
+use kvdb_core::kv::limits::JSON_DEPTH_MAX;
 use kvdb_core::kv::{Secrets, TraceContext};
+use serde_json::value::RawValue;
 
 use crate::script::random::{History, Origin, Suffixes, find_suffixes};
 
@@ -50,6 +54,26 @@ pub(in crate::script) fn values_in(send: &Send, drawn: &Suffixes) -> Suffixes {
     let Request { method: _, path, headers, body } = &send.request;
     let texts = headers.values().chain([path, &send.key]).map(String::as_bytes);
     find_suffixes(texts.chain([&body[..]]), drawn)
+}
+
+/// Compares requests. A garbage collection can change the order in which a script encodes the fields of a table.
+fn is_same_request(a: &Request, Request { method, path, headers, body }: &Request) -> bool {
+    (&a.method, &a.path, &a.headers) == (method, path, headers) && is_same_json(&a.body, body, 0)
+}
+
+/// Returns true if two texts differ at most in the order of their JSON fields. Numbers are compared by their digits.
+fn is_same_json(a: &[u8], b: &[u8], depth: usize) -> bool {
+    if a == b || a.len() != b.len() || depth > JSON_DEPTH_MAX {
+        return a == b;
+    }
+    let is_same = |(a, b): (&&RawValue, &&RawValue)| {
+        is_same_json(a.get().as_bytes(), b.get().as_bytes(), depth + 1)
+    };
+    if let [Ok(a), Ok(b)] = [a, b].map(serde_json::from_slice::<BTreeMap<String, &RawValue>>) {
+        return a.keys().eq(b.keys()) && a.values().zip(b.values()).all(is_same);
+    }
+    let [Ok(a), Ok(b)] = [a, b].map(serde_json::from_slice::<Vec<&RawValue>>) else { return false };
+    a.len() == b.len() && a.iter().zip(&b).all(is_same)
 }
 
 impl Fetch {
@@ -154,7 +178,7 @@ impl Replay {
     ) -> Option<Fetched> {
         let is_equal = |Fetch { send: other, has_own_key, .. }: &Fetch| {
             other.endpoint == send.endpoint
-                && other.request == send.request
+                && is_same_request(&other.request, &send.request)
                 && has_own_key.then_some(&*other.key) == own_key
         };
         let (result, is_taken) =

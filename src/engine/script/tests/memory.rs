@@ -260,3 +260,14 @@ fn huge_names_are_not_copied_out_of_the_vm() {
         "local _, e = pcall(function() kvdb[('x'):rep(1e6)] = 1 end) kvdb.print(#e < 5000)";
     assert_eq!(world().prints(source), "true");
 }
+
+#[test]
+fn garbage_of_the_same_size_in_each_iteration_is_collected() {
+    for tenths in 8..=13 {
+        let mut world = World::new(Limits { memory_bytes: 4 << 20, ..limits() });
+        let source = format!(
+            "local doc, n = string.rep('x', {tenths}e5), 0 for i = 1, 9 do n += #(doc .. i) end kvdb.print(n)"
+        );
+        assert_eq!(world.prints(&source), (9 * (tenths * 100_000 + 1)).to_string());
+    }
+}

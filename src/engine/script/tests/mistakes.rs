@@ -131,3 +131,25 @@ fn idioms_are_no_mistakes() {
         assert_eq!(findings(source), [""; 0], "{source}");
     }
 }
+
+#[test]
+fn only_the_filters_that_failed_a_strict_check_in_0_6_fail_it() {
+    for (source, is_error) in [
+        ("i:list({kvdb.var.org})", true),
+        ("i:list({kvdb.var['org']}, {limit = 1})", true),
+        ("i:list({kvdb.req.headers['x-org']})", true),
+        ("i:count{1, tonumber(kvdb.req.json.org),}", true),
+        ("i:rank('k', {kvdb.req.cookies.org})", true),
+        ("local o = kvdb.var.org i:list({o})", true),
+        ("kvdb.input({org = 'string'}) i:list({kvdb.var.org})", false),
+        ("kvdb.input({n = 'integer'}) i:list({kvdb.var.org})", true),
+        ("i:get({kvdb.var.org})", false),
+        ("i:list({tostring(kvdb.var.org)})", false),
+        ("local o = tonumber(kvdb.var.org) i:list({o})", false),
+        ("local function of(team) return i:list({team}) end of(kvdb.var.team)", false),
+    ] {
+        let source = format!("local i = kvdb.index('i') {source}");
+        let counts = (likely_mistakes(&source, &[]).len(), likely_hazards(&source).len());
+        assert_eq!(counts, if is_error { (1, 0) } else { (0, 1) }, "{source}");
+    }
+}

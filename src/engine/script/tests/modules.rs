@@ -28,6 +28,18 @@ fn a_library_under_vendor_finds_the_others_by_their_own_names() {
 }
 
 #[test]
+fn a_file_under_vendor_hides_no_standard_library() {
+    for (name, _) in crate::script::luau::allowed::LIBRARIES.iter() {
+        for file in [format!("vendor/{name}"), format!("vendor/{name}/init")] {
+            let source = format!("return require('{name}') == {name}");
+            let mut world = world().script(&file, &source).script("vendor/b", &source);
+            let both = format!("kvdb.print(require('vendor/b'), require('{file}'))");
+            assert_eq!(world.prints(&both), "truetrue");
+        }
+    }
+}
+
+#[test]
 fn a_module_runs_once_per_call() {
     let mut world = world()
         .script("count", "n = (n or 0) + 1 kvdb.print(n) return {n = n}")

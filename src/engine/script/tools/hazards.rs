@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::lint::Finding;
 use super::mistakes::{is_error_name, is_exempt, is_ours, likely_mistakes};
+use super::parameters::{Inputs, LOOK_AHEAD};
 use crate::script::luau::calls::{Call, callee, calls};
 use crate::script::luau::lexer::Token::{Sign, Text, Word};
 use crate::script::luau::lexer::{Located, line_finder, tokens};
@@ -14,8 +15,6 @@ use crate::script::luau::lexer::{Located, line_finder, tokens};
 const SAFEGUARDS: [&str; 5] = ["if_version", "initial_ttl", "permissions", "prefix", "ttl"];
 /// The methods of an index that take a filter.
 const QUERIES: [&str; 4] = ["count", "get", "list", "rank"];
-/// A search looks at no more tokens than this, so that the work stays linear.
-const LOOK_AHEAD: usize = 256;
 
 const UNCHECKED: &str = "if the request lacks this parameter, it is nil, and this option, filter or part of a key is silently lost: declare it with `kvdb.input`";
 const SPILL: &str =
@@ -35,10 +34,12 @@ pub fn likely_hazards(source: &str) -> Vec<Finding> {
         tokens: &tokens,
         calls: calls.iter().map(|call| (call.open, *call)).collect(),
     };
-    let inputs = Inputs::of(&code);
+    let inputs = Inputs::of(&tokens);
+    let mistakes = calls.iter().filter_map(|call| inputs.optional_filter(&tokens, *call));
+    let mistakes: BTreeSet<_> = mistakes.map(|mistake| mistake.span.start).collect();
     let unchecked = (0..tokens.len()).filter_map(|at| {
         let end = inputs.unchecked_end(&tokens, at).filter(|end| code.loses_nil(at, *end))?;
-        code.finding(at, end - 1, UNCHECKED)
+        code.finding(at, end - 1, UNCHECKED).filter(|own| !mistakes.contains(&own.span.start))
     });
     let mut findings: Vec<_> =
         calls.iter().filter_map(|call| code.check_results(*call)).chain(unchecked).collect();
@@ -51,107 +52,6 @@ struct Code<'c> {
     tokens: &'c [Located<'c>],
     /// The calls by their opening brackets.
     calls: BTreeMap<usize, Call>,
-}
-
-/// The names in a source that hold parameters, regardless of their scopes.
-#[derive(Default)]
-struct Inputs<'s> {
-    /// The variables and fields that a condition, an `assert` or a concatenation tests.
-    tested: BTreeSet<&'s str>,
-    /// The variables and function parameters that get a field of the request, with the name of that field.
-    fields: BTreeMap<&'s str, &'s str>,
-}
-
-impl<'s> Inputs<'s> {
-    fn of(code: &Code<'s>) -> Self {
-        let (mut inputs, mut functions, tokens) = (Inputs::default(), BTreeMap::new(), code.tokens);
-        for at in 0..tokens.len() {
-            match tokens.split_at(at).1 {
-                [(_, Word("assert" | "type")), (_, Sign("(")), rest @ ..] => {
-                    inputs.tested.extend(path(rest).map(|(name, _)| name))
-                }
-                [(_, Word(name)), (_, Word("then" | "or" | "and") | Sign("~" | "..")), ..]
-                | [(_, Word(name)), (_, Sign(")")), (_, Word("then" | "or" | "and")), ..]
-                | [(_, Word(name)), (_, Sign("=")), (_, Sign("=")), ..] => {
-                    _ = inputs.tested.insert(name)
-                }
-                [(_, Word("function")), (_, Word(name)), (_, Sign("(")), rest @ ..] => {
-                    _ = functions.insert(*name, rest)
-                }
-                [(_, Word(name)), (_, Sign("=")), rest @ ..]
-                    if !matches!(tokens.split_at(at).0, [.., (_, Sign("{" | "," | "."))]) =>
-                {
-                    inputs.fields.extend(field(rest).map(|(field, _)| (*name, field)));
-                }
-                [(_, Word(name)), (_, Sign("(")), arguments @ ..]
-                    if functions.contains_key(name) =>
-                {
-                    let items = |list: &'s [Located<'s>]| {
-                        let list = list.get(..LOOK_AHEAD).unwrap_or(list);
-                        list.split(|(_, token)| *token == Sign(")"))
-                            .take(1)
-                            .flat_map(|list| list.split(|(_, token)| *token == Sign(",")))
-                    };
-                    for pair in items(functions.get(name).copied().unwrap_or_default())
-                        .zip(items(arguments))
-                    {
-                        if let ([(_, Word(parameter)), ..], argument) = pair {
-                            inputs
-                                .fields
-                                .extend(field(argument).map(|(field, _)| (*parameter, field)));
-                        }
-                    }
-                }
-                _ => {}
-            }
-        }
-        inputs
-    }
-
-    /// Returns the end of the expression that begins here, if it is a parameter that nothing tests.
-    fn unchecked_end(&self, tokens: &[Located<'s>], at: usize) -> Option<usize> {
-        let (name, length) = match tokens.split_at(at).1 {
-            [(_, Word(name)), ..]
-                if self.fields.contains_key(name) && !self.tested.contains(name) =>
-            {
-                (*self.fields.get(name)?, 1)
-            }
-            rest => field(rest)?,
-        };
-        (!self.tested.contains(name)).then_some(at + length)
-    }
-}
-
-/// The last name of a path such as `a.b.c` at the beginning of the tokens, and the number of its tokens.
-fn path<'s>(tokens: &[Located<'s>]) -> Option<(&'s str, usize)> {
-    let dots =
-        tokens.iter().skip(1).step_by(2).take_while(|(_, token)| *token == Sign(".")).count();
-    if let (_, Word(name)) = tokens.get(2 * dots)? { Some((name, 2 * dots + 1)) } else { None }
-}
-
-/// The same for a field of the request, also within `tonumber`.
-fn field<'s>(tokens: &[Located<'s>]) -> Option<(&'s str, usize)> {
-    let (name, length) = match tokens {
-        [(_, Word("tonumber" | "tostring")), (_, Sign("(")), rest @ ..]
-            if matches!(rest, [(_, Word("kvdb")), ..]) =>
-        {
-            field(rest).map(|(name, length)| (name, length + 3))?
-        }
-        [(_, Word("kvdb")), _, (_, Word("var")), (_, Sign(".")), ..]
-        | [
-            (_, Word("kvdb")),
-            _,
-            (_, Word("req")),
-            _,
-            (_, Word("json" | "headers" | "cookies")),
-            (_, Sign(".")),
-            ..,
-        ] => path(tokens)?,
-        _ => return None,
-    };
-    // The node always sets the address, and a method call fails on nil.
-    (name != "remote_addr" && !matches!(tokens.get(length), Some((_, Sign(":")))))
-        .then_some((name, length))
 }
 
 impl Code<'_> {

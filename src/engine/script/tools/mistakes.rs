@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::lint::{Finding, nearest};
+use super::parameters::Inputs;
 use crate::script::hints;
 use crate::script::luau::allowed::global_names;
 use crate::script::luau::bytecode::{GlobalUse, global_uses};
@@ -33,9 +34,10 @@ pub fn likely_mistakes(source: &str, provided: &[&str]) -> Vec<Finding> {
     let tokens = tokens(source);
     let mut findings =
         check_globals(source, &tokens, global_uses(&bytecode).unwrap_or_default(), provided);
-    let names = Names::of(&tokens);
-    findings
-        .extend(calls(&tokens).into_iter().filter_map(|call| check_call(&tokens, &names, call)));
+    let (names, inputs) = (Names::of(&tokens), Inputs::of(&tokens));
+    findings.extend(calls(&tokens).into_iter().filter_map(|call| {
+        check_call(&tokens, &names, call).or_else(|| inputs.optional_filter(&tokens, call))
+    }));
     findings.sort_by_key(|finding| finding.span.start);
     findings
 }

@@ -4,4 +4,5 @@ pub(super) mod hazards;
 pub(super) mod lint;
 pub(super) mod location;
 pub(super) mod mistakes;
+mod parameters;
 pub(super) mod test_file;
