@@ -527,6 +527,8 @@ tests:
       - { series: 'up{job="kvdb", instance="a"}', values: "1x30" }
       - { series: 'kvdb_queue_lag_seconds{job="kvdb", instance="a", bucket_number="7"}', values: "0+60x30" }
       - { series: 'kvdb_queue_lag_seconds{job="kvdb", instance="a", bucket_number="8"}', values: "90x30" }
+      - { series: 'kvdb_queue_failing_seconds{job="kvdb", instance="a", bucket_number="7"}', values: "0+60x9 stale" }
+      - { series: 'kvdb_queue_failing_seconds{job="kvdb", instance="a", bucket_number="8"}', values: "0+60x30" }
       - { series: 'kvdb_warning{job="kvdb", instance="a", kind="trigger_fails"}', values: "1x30" }
       - { series: 'kvdb_warning{job="kvdb-once", instance="a", kind="trigger_fails"}', values: "1 1 0x28" }
     promql_expr_test:
@@ -534,6 +536,7 @@ tests:
         eval_time: 30m
         exp_samples:
           - { labels: '{alertname="KvdbQueueBacklog", job="kvdb", bucket_number="7"}', value: 1 }
+          - { labels: '{alertname="KvdbQueueJobFails", job="kvdb", bucket_number="8"}', value: 1 }
           - { labels: '{alertname="KvdbTriggerFails", job="kvdb"}', value: 1 }
 
   - name: dead letters that stay while a node restarts, and some that are sent back soon

@@ -431,6 +431,17 @@ groups:
             and `kvdb queue list BUCKET` finds the queue.
           docs: reference/clients.md#workers
 
+      - alert: KvdbQueueJobFails
+        expr: max by (job, bucket_number) (kvdb_queue_failing_seconds) > 600
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }}: a job of bucket number {{ $labels.bucket_number }} has been failing for {{ $value | humanizeDuration }}"
+          description: >-
+            A script fails with a job that never becomes a dead letter. `kvdb top` shows the bucket's errors, and
+            `kvdb logs BUCKET` has the cause and the job's ID. Fix the cause, or cancel the job.
+          docs: reference/coordination.md#failures
+
       - alert: KvdbDeadLetters
         expr: max by (job, bucket_number) (kvdb_queue_dead_letters) > 0
         for: 15m

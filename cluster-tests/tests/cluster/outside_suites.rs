@@ -320,7 +320,7 @@ fn clients_sample() {
     pytest_part(
         "clients",
         "(test_cases.py or test_rust.py) and conditional and writes or (test_cases.py and holder and not nginx) \
-         or only_failing_jobs or recorded_job or does_not_shrink",
+         or only_failing_jobs or recorded_job or does_not_shrink or first_ended_lease",
     );
 }
 

@@ -47,9 +47,12 @@ pub struct Taken {
     pub receipt: String,
     /// The number of this attempt, from 1.
     pub attempt: u32,
-    /// Present and true if its previous lease ended without a result. It may have killed its worker, so run it alone.
+    /// Present and true if its previous lease ended without a result.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease_ended: Option<bool>,
+    /// Present with `lease_ended`. If it is true, run the job alone: it has probably killed a worker, or another crash would make a dead letter.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub alone: Option<bool>,
     /// Its payload, if that is plain text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub payload: Option<String>,

@@ -47,7 +47,7 @@ pub enum WarningKind {
     Overload,
     /// A resource, or a bucket's share of it, is exhausted.
     ShareExhausted,
-    /// Looking up the members' host names is slow, or fails.
+    /// Looking up the host names of members or of a moved bucket's cluster is slow, or fails.
     SlowDns,
     /// The cluster to which a bucket has moved does not respond.
     Forwarding,

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use kvdb_core::error::{Error, Failure, Result};
 use kvdb_core::kv::coordination::call::ONCE;
-use kvdb_core::kv::coordination::queue;
 use kvdb_core::kv::{
     BucketId, BucketMeta, Command, CommandId, Effect, Finished, Overlay, Record, Replaced,
     Response, Row, SharedView, Table, Transaction, idempotency,
@@ -15,6 +14,7 @@ use kvdb_core::mutant::{self, Mutant};
 
 use super::diagnostics::stats::Stats;
 use super::output::{Evaluation, Output, StepResult, Written};
+use super::queues;
 use super::request::Request;
 use crate::script::{self, Entropy, PreparedCall, Report, Suspension, Vm, Watchdog};
 
@@ -192,7 +192,7 @@ impl Context<'_> {
             }
         };
         let has_own_writes = effect.is_some() || txn.writes().next().is_some();
-        if !has_own_writes && let Err(error) = queue::count_failure(&mut txn) {
+        if !has_own_writes && let Err(error) = queues::count_failure(self, &mut txn) {
             txn.discard();
             result = Err(Failure::at(txn.read_revision(), error));
         }

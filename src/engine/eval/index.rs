@@ -6,7 +6,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::Transaction;
-use kvdb_core::kv::coordination::queue;
 use kvdb_core::kv::index::build;
 use kvdb_core::kv::migration::{Migration, MigrationState};
 
@@ -51,7 +50,7 @@ pub(super) fn migrate_key(
         Err(error) if is_node_failure(&error) => Err(error),
         Err(error) => {
             txn.discard();
-            queue::count_failure(txn)?;
+            super::queues::count_failure(cx, txn)?;
             before.fail(txn, &key, &error).map(|()| StepResult::Failed)
         }
     }

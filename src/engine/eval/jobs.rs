@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::Transaction;
-use kvdb_core::kv::coordination::queue;
 use kvdb_core::kv::jobs::{self, Response, State, Work, references, step};
 use kvdb_core::mutant::{self, Mutant};
 
@@ -83,7 +82,7 @@ fn fire(
         Err(_) if mutant::is(Mutant::NoRollback) => Ok(StepResult::Failed),
         Err(error) => {
             txn.discard();
-            queue::count_failure(txn)?;
+            super::queues::count_failure(cx, txn)?;
             step::fail(txn, &step.id, due, &error.to_string()).map(|()| StepResult::Failed)
         }
     }

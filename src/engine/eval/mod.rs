@@ -13,6 +13,7 @@
 //! | [`operation`], [`directory`] | writes without a script; the creation and deletion of buckets |
 //! | [`maintenance`], [`jobs`], [`index`], [`moves`] | the steps that the leader takes by itself |
 //! | [`triggers`] | the scripts that see the changes of a request |
+//! | [`queues`] | the jobs that a failed script has taken |
 //! | [`agenda`] | the tasks that a command gives new work |
 //! | [`space`] | the commands that may be proposed while the disks are nearly full |
 //! | [`diagnostics`] | the cost, the log and the failures of each script, for its author |
@@ -29,6 +30,7 @@ mod moves;
 mod operation;
 mod output;
 mod prepare;
+mod queues;
 mod request;
 mod retry;
 mod script;

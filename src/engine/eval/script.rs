@@ -2,18 +2,16 @@
 
 use std::time::Duration;
 
-use kvdb_core::error::{Error, LeaseConflict, Result};
+use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::idempotency::Lookup;
 use kvdb_core::kv::{Credential, Response, Transaction};
 
-use super::context::{Context, Ran, is_node_failure};
+use super::context::{Context, Ran};
 use super::diagnostics::failures::Caller;
 use super::diagnostics::stats::Run;
 use super::prepare::{check_caller, prepare};
-use super::{retry, triggers};
-use crate::script::{
-    Handoff, Observe, PreparedCall, Report, ScriptCall, Suspension, WARNING_PREFIX,
-};
+use super::{queues, retry, triggers};
+use crate::script::{Handoff, Observe, PreparedCall, Report, ScriptCall, Suspension};
 
 /// Maximum bytes of a script's output that its failure quotes.
 const OUTPUT_QUOTED_MAX: usize = 200;
@@ -118,7 +116,7 @@ fn finish(
     if let Err(error) = &fired {
         report.result = Err(error.clone());
     }
-    if let Err(error) = note_failed_takes(call, &mut report, fired.is_err()) {
+    if let Err(error) = queues::note_failed_takes(call, &mut report, fired.is_err()) {
         report.result = Err(error);
     }
     if fired != Err(Error::NotInMemory) {
@@ -140,56 +138,6 @@ fn finish(
     let run = Run { time: txn.now(), log: &report.log, failed, again, cost: report.cost, took };
     cx.stats.count(cx.bucket, call, &run);
     cx.stats.failures.note(&cx.stats.logs, call, caller, txn, result, report.refused_writes)
-}
-
-/// Decides if the end of a call counts against the jobs that it has taken from work queues.
-fn note_failed_takes(call: &ScriptCall, report: &mut Report, is_by_trigger: bool) -> Result<()> {
-    if !report
-        .txn
-        .coordinated
-        .as_ref()
-        .is_some_and(|notes| notes.takes.values().any(|own| !own.jobs.is_empty()))
-    {
-        return Ok(());
-    }
-    let error = match &report.result {
-        Ok(answer) if answer.is_completed() => None,
-        // Released scripts may put a job back by rejecting the call.
-        Ok(Response { status: ..500 | 503, .. })
-        | Err(Error::Conflict(_) | Error::PreconditionFailed(_) | Error::Forbidden(_))
-            if !report.txn.is_strict()? =>
-        {
-            let advice =
-                "it is first in its queue again: call `queue.nack` or `queue.defer`, and commit";
-            report.log.push(format!(
-                "{WARNING_PREFIX}script `{}` has rolled back the take of a job, so {advice}",
-                call.name
-            ));
-            None
-        }
-        Ok(answer) => {
-            let body = report.secrets.mask(&answer.body).into_owned().into();
-            check_status(&Response { status: answer.status, body, ..Response::default() }).err()
-        }
-        Err(
-            Error::NotInMemory | Error::Quota { .. } | Error::Lease(LeaseConflict::LockLost, _),
-        ) => None,
-        Err(error) => Some(error.clone()).filter(|error| !is_node_failure(error)),
-    };
-    // In 0.5 no failure used an attempt, so an outage must not empty the queue of a program that has asked for nothing new.
-    let counts_all = is_by_trigger || report.txn.is_strict()?;
-    let notes = report.txn.coordinated.get_or_insert_default();
-    let mut jobs = notes.takes.values().flat_map(|takes| takes.jobs.values());
-    if error.is_some() && !counts_all && jobs.any(|take| !take.has_backoff) {
-        let advice =
-            "so it never becomes a dead letter: push it with `backoff`, or make the bucket strict";
-        report.log.push(format!(
-            "{WARNING_PREFIX}script `{}` has failed without using an attempt of its job, {advice}",
-            call.name
-        ));
-    }
-    (notes.failure, notes.counts_all) = (error.map(|error| error.to_string()), counts_all);
-    Ok(())
 }
 
 /// Fails unless a script that has no caller has completed.

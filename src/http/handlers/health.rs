@@ -117,7 +117,7 @@ pub(crate) fn render_metrics(server: &ServerState) -> Response {
     respond(StatusCode::OK, PROMETHEUS, (metrics::render() + &of_peers + &of_buckets).into())
 }
 
-/// The buckets that have dead letters or due jobs.
+/// The buckets that have dead letters, or jobs that are due or failing.
 fn queues(server: &ServerState) -> Vec<metrics::QueueFigures> {
     let (valid_until, last) = &mut *server.queues.lock();
     let begun = Instant::now();
@@ -129,17 +129,15 @@ fn queues(server: &ServerState) -> Vec<metrics::QueueFigures> {
     let served = buckets.filter(|(_, meta)| meta.counts.keys > 0 && meta.placement().is_serving());
     let now = server.node.group().now_ms();
     let figures = served.filter_map(|(id, _)| {
-        let lag = queue_counts::first_due(&*view, id)
-            .ok()?
-            .and_then(|due| now.checked_sub(due))
-            .map(std::time::Duration::from_millis);
+        let age = |since| now.checked_sub(since).map(std::time::Duration::from_millis);
         Some(metrics::QueueFigures {
             bucket: id.0,
             dead: queue_counts::dead_letters(&*view, id).ok()?,
-            lag,
+            lag: queue_counts::first_due(&*view, id).ok()?.and_then(age),
+            failing: server.node.group().job_failing_since(&*view, id).and_then(age),
         })
     });
-    *last = figures.filter(|own| own.dead > 0 || own.lag.is_some()).collect();
+    *last = figures.filter(|own| own.dead > 0 || own.lag.or(own.failing).is_some()).collect();
     *valid_until = begun + begun.elapsed() * SCAN_PAUSE;
     last.clone()
 }

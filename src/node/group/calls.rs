@@ -227,6 +227,11 @@ impl Group {
         self.0.script_stats.has_failing_trigger()
     }
 
+    /// The time since which a job in a bucket's work queues has been failing, if it has failed on this node.
+    pub fn job_failing_since(&self, view: &dyn store::View, bucket: BucketId) -> Option<u64> {
+        self.0.script_stats.job_failing_since(view, bucket)
+    }
+
     /// The load of each bucket on this node.
     pub fn usage(&self) -> &Usage {
         &self.0.script_stats.usage

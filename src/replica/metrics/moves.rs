@@ -24,6 +24,8 @@ pub struct QueueFigures {
     pub dead: u64,
     /// The time for which their oldest due job has waited.
     pub lag: Option<Duration>,
+    /// The longest time for which one of their jobs has been failing without using attempts.
+    pub failing: Option<Duration>,
 }
 
 /// One series for each bucket that is closed or has such figures, as text. They are recorded nowhere, so that none stays behind.
@@ -40,12 +42,17 @@ pub fn render_buckets(labels: impl IntoIterator<Item = String>, queues: &[QueueF
             "kvdb_queue_lag_seconds",
             "Time for which the oldest due job in the work queues of a bucket has waited."
         );
-        for QueueFigures { bucket, dead, lag } in queues {
+        describe_gauge!(
+            "kvdb_queue_failing_seconds",
+            "Time for which scripts have been failing with one job of a bucket's work queues."
+        );
+        for QueueFigures { bucket, dead, lag, failing } in queues {
             let set = |name: &'static str, value: f64| {
                 gauge!(name, "bucket_number" => bucket.to_string()).set(value)
             };
             (*dead > 0).then(|| set("kvdb_queue_dead_letters", *dead as f64));
             lag.inspect(|lag| set("kvdb_queue_lag_seconds", lag.as_secs_f64()));
+            failing.inspect(|time| set("kvdb_queue_failing_seconds", time.as_secs_f64()));
         }
     });
     recorder.handle().render()

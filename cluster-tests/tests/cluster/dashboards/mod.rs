@@ -113,12 +113,14 @@ async fn prometheus_queries_find_what_nodes_export_ci() {
     .await;
 }
 
-/// Only a bucket with a dead letter and a due job has the series about them.
+/// Only a bucket with a dead letter, a due job and a failing one has the series about them.
 async fn make_dead_letter(cluster: &Cluster, leader: u64) {
     let source = "local queue = require('@kvdb/queue') \
                   queue.push('q', '', {attempts = 1}) queue.nack('q', queue.take('q').receipt) queue.push('q', '')";
     cluster.put_script(leader, "b", "dies", source).await;
     cluster.http.get(cluster.at(leader, "/b/scripts/dies")).expect(200).await;
+    cluster.put_script(leader, "b", "takes", "require('@kvdb/queue').take('q') error('bad')").await;
+    cluster.http.get(cluster.at(leader, "/b/scripts/takes")).expect(500).await;
 }
 
 /// The alerts about the cluster whose conditions hold, for however short a time.

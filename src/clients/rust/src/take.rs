@@ -23,7 +23,7 @@ const STOPPABLE_WAIT: Duration = Duration::from_secs(2);
 /// A caller that is leaving still retries for this time, which is enough for a failover.
 pub(crate) const GRACE: Duration = Duration::from_secs(5);
 
-/// A job, the earliest time at which its lease can have begun, and whether its previous lease ended without a result.
+/// A job, the earliest time at which its lease can have begun, and whether it must run alone.
 pub(crate) type Delivery = (Job, Duration, bool);
 
 /// Gets each outage that a call's own retries did not outlast, and returns true to keep trying.
@@ -39,6 +39,7 @@ struct Taken {
     payload_base64: Option<String>,
     #[serde(default)]
     lease_ended: bool,
+    alone: Option<bool>,
 }
 
 /// The means to find a job that nobody will run.
@@ -127,17 +128,17 @@ impl Queue {
             };
             custody.trace = None;
             let response = result?;
-            let Some((job, lease_ended)) = self.job(&response)? else { return Ok(None) };
+            let Some((job, alone)) = self.job(&response)? else { return Ok(None) };
             if now() - start < Duration::from_secs(ttl) / 2
                 && !response.headers.contains_key(REPLAYED)
             {
-                return Ok(Some((job, start, lease_ended)));
+                return Ok(Some((job, start, alone)));
             }
             custody.trace = Some(Trace::Receipt(job.receipt.clone()));
             let confirmed = self.confirm(&job.receipt, ttl, persists).await?;
             custody.trace = None;
             match confirmed {
-                Some(since) => return Ok(Some((job, since, lease_ended))),
+                Some(since) => return Ok(Some((job, since, alone))),
                 None => wait = Duration::ZERO,
             }
         }
@@ -186,14 +187,15 @@ impl Queue {
         self.job(&transport.call(take).await.ok()?).ok()?.map(|(job, _)| job)
     }
 
-    /// Also returns true if the job's previous lease ended.
+    /// Also returns true if the job must run alone.
     fn job(&self, response: &Response) -> Result<Option<(Job, bool)>> {
         if response.status == StatusCode::NO_CONTENT {
             return Ok(None);
         }
-        let Taken { id, receipt, attempt, payload, payload_base64, lease_ended } =
+        let Taken { id, receipt, attempt, payload, payload_base64, lease_ended, alone } =
             self.bucket.parse(response)?;
         let payload = self.payload(payload, payload_base64)?;
-        Ok(Some((Job { id, receipt, attempt, payload }, lease_ended)))
+        // Nodes of 0.7 do not say if the job has an attempt to spare.
+        Ok(Some((Job { id, receipt, attempt, payload }, alone.unwrap_or(lease_ended))))
     }
 }

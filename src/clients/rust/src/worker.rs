@@ -77,6 +77,9 @@ impl Queue {
     /// Runs a handler for each job in a task of its own, and extends the job's lease meanwhile. The job is acknowledged if the
     /// handler succeeds, and retried later if it fails or panics. The handler is cancelled if another worker has got its job.
     ///
+    /// A handler must not block its thread, because that can stop the extensions and the time limit on any tokio runtime.
+    /// Run long computations and blocking calls with `tokio::task::spawn_blocking`.
+    ///
     /// The worker outlasts outages. Once `stop` resolves, as `tokio::signal::ctrl_c()` does, or after a permanent error, it finishes
     /// its jobs and returns. If you cancel this call, its handlers are cancelled, and their jobs are deferred in the background.
     pub async fn work<F, E>(
@@ -104,7 +107,7 @@ impl Queue {
         let mut working = pin!(async {
             let (mut running, mut leases) = (JoinSet::new(), Vec::new());
             let result = loop {
-                let (job, since, lease_ended) = match worker.take(&mut leases).await {
+                let (job, since, alone) = match worker.take(&mut leases).await {
                     Ok(Some(delivery)) => delivery,
                     end => break end.map(drop),
                 };
@@ -112,8 +115,8 @@ impl Queue {
                 leases.push(since.subscribe());
                 let trace = Some(Trace::Receipt(job.receipt.clone()));
                 let mut custody = Custody { queue: self.clone(), trace };
-                // A job whose lease has ended may have killed its worker, so it runs alone.
-                if lease_ended && !worker.await_turn(&job, &since, &mut running).await {
+                // The job may have killed a worker, and another crash must affect no other job.
+                if alone && !worker.await_turn(&job, &since, &mut running).await {
                     custody.trace = None;
                     worker.report(LOST, Some(&job));
                     continue;
@@ -123,7 +126,7 @@ impl Queue {
                     Err(panic) => ready(Err(panicked(&*panic))).boxed(),
                 };
                 running.spawn(Arc::clone(&worker).run(job, since, custody, handling));
-                if lease_ended || running.len() == options.concurrency {
+                if alone || running.len() == options.concurrency {
                     running.join_next().await;
                 }
                 while running.try_join_next().is_some() {}
@@ -189,7 +192,7 @@ impl Worker {
         mut custody: Custody,
         handling: BoxFuture<'static, Handled>,
     ) {
-        // In its own task, a handler that blocks a thread does not hold up the extensions.
+        // Even in its own task, a handler that blocks its thread can stop the timers of the whole runtime.
         let mut task = JoinSet::from_iter([AssertUnwindSafe(handling).catch_unwind()]);
         let limit = self.queue.max_time.unwrap_or(Duration::MAX);
         let handled = tokio::select! {

@@ -138,8 +138,8 @@ pub enum Reply {
         attempt: u64,
         /// The proof of this attempt.
         receipt: String,
-        /// True if its previous lease ended without a result.
-        lease_ended: bool,
+        /// Set if its previous lease ended without a result, to true if a worker should run it alone.
+        alone: Option<bool>,
     },
     /// The payload of an acknowledged job.
     Acknowledged(Bytes),
@@ -170,13 +170,15 @@ impl Reply {
             Reply::Removed(name, was_there) => format!(r#"{{"{name}":{was_there}}}"#),
             Reply::Pushed(id, None) => format!(r#"{{"id":"{id}"}}"#),
             Reply::Pushed(id, duplicate) => json!({ "id": id, "duplicate": duplicate }).to_string(),
-            Reply::Taken { id, payload, attempt, receipt, lease_ended } => {
+            Reply::Taken { id, payload, attempt, receipt, alone } => {
                 let (field, payload) = match plain_text(&payload) {
                     Ok(text) => ("payload", text),
                     Err(encoded) => ("payload_base64", encoded),
                 };
                 let [id, payload, receipt] = [id, payload, receipt].map(Value::String);
-                let ended = if lease_ended { r#","lease_ended":true"# } else { "" };
+                let ended = alone.map_or(String::new(), |alone| {
+                    format!(r#","lease_ended":true,"alone":{alone}"#)
+                });
                 format!(
                     r#"{{"id":{id},"{field}":{payload},"attempt":{attempt},"receipt":{receipt}{ended}}}"#
                 )

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::call::{QUEUE, foreign_key, set_json, to_json};
+use super::failures::Failing;
 use crate::error::Result;
 use crate::kv::name::Key;
 use crate::kv::transaction::derived::queue_counts::{DIGITS, leading_number};
@@ -60,6 +61,12 @@ pub(super) struct Job {
     /// True while it waits after a lease that has ended.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) lease_ended: bool,
+    /// The number of its leases in a row that have ended without a result.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(super) lapses: u64,
+    /// Its own failures that have used none of its attempts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) failing: Option<Box<Failing>>,
     /// Its payload, unless that has its own key.
     #[serde(skip)]
     pub(super) payload: Option<Bytes>,
@@ -88,6 +95,11 @@ impl Job {
     /// Returns true if its lease has ended, and no take has noticed that yet.
     pub(super) fn has_lapsed(&self, now: u64) -> bool {
         self.receipt.is_some() && self.due_time() <= now
+    }
+
+    /// The number of its failures, whether or not they have used attempts. It must not be running.
+    pub(super) fn times_failed(&self) -> u64 {
+        self.attempt.saturating_add(self.failing.as_ref().map_or(0, |failing| failing.count))
     }
 
     /// Its wait after the failure of its last attempt.
@@ -159,6 +171,12 @@ impl Jobs<'_> {
             prefix: [self.name, QUEUE, kind, ":", rest].concat().into(),
             ..ListRange::default()
         }
+    }
+
+    /// The positions of the jobs that are due at a time.
+    pub(super) fn due_by(&self, time: u64) -> ListRange {
+        let end = self.range("due", &format!("{:0DIGITS$}", time + 1)).prefix;
+        ListRange { end: Some(end), ..self.range("due", "") }
     }
 
     fn key(&self, kind: &str, rest: &str) -> Result<Key> {

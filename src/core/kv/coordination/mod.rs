@@ -7,10 +7,12 @@
 //! |---|---|
 //! | [`call`] | the actions, their arguments and their results |
 //! | [`lock`], [`queue`], [`limit`] | the rules |
+//! | [`failures`] | the jobs of a script that has failed |
 //! | [`jobs`] | the keys of a queue |
 //! | [`inspect`] | the reads of an operator |
 
 pub mod call;
+pub mod failures;
 pub mod inspect;
 pub mod jobs;
 mod limit;

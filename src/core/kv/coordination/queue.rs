@@ -5,9 +5,8 @@ use super::jobs::{ID_BYTES_MAX, Job, Jobs};
 use crate::error::{Error, LeaseConflict, Result};
 use crate::kv::keyspace::successor;
 use crate::kv::permission::Permission::{self, Delete, Enumerate, Read, Write};
+use crate::kv::transaction::Transaction;
 use crate::kv::transaction::derived::coordinated::{Take, Takes};
-use crate::kv::transaction::derived::queue_counts::DIGITS;
-use crate::kv::transaction::{ListRange, Transaction};
 use crate::mutant::{self, Mutant};
 use crate::version;
 
@@ -16,10 +15,12 @@ const ATTEMPTS_DEFAULT: u64 = 5;
 const ATTEMPTS_MAX: u64 = 1000;
 const PAYLOAD_BYTES_MAX: usize = 256 << 10;
 /// One call moves at most this many jobs, and about this many bytes, to or from the dead letters.
-const MOVED_MAX: usize = 500;
+pub(super) const MOVED_MAX: usize = 500;
 const MOVED_BYTES_MAX: usize = 1 << 20;
-/// Jobs that use no attempts stay in one batch for this many failures, so that a short outage does not split it.
-const FAILURES_TOGETHER: u64 = 5;
+/// After this many ended leases in a row, a job has probably killed its workers. A rolling deployment can end two.
+const LAPSES_MAX: u64 = 3;
+/// The jobs among which a take looks for those that the same crash has interrupted.
+const NEIGHBOURS_MAX: usize = 128;
 /// A take looks at no more jobs than this, which keeps it within the limit on reads.
 const VISITED_MAX: usize = 50_000;
 
@@ -73,14 +74,7 @@ pub(super) fn push(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> R
         Some(_) => {
             let id = id_of(call)?;
             version::require(version::QUEUES, jobs.txn.cluster_version()?)?;
-            // Such a job can never run again, although no take has buried it yet.
-            let is_dead = |job: &Job| job.has_lapsed(caller.now) && job.attempt >= job.attempts;
-            let is_duplicate = match jobs.find(&id)? {
-                Some(job) if is_dead(&job) => {
-                    jobs.bury(&job, Some(LEASE_ENDED), caller.now).map(|_| false)?
-                }
-                job => job.is_some(),
-            };
+            let is_duplicate = !free_id(&mut jobs, &id, payload, caller.now)?;
             (id, Some(is_duplicate))
         }
     };
@@ -96,11 +90,29 @@ pub(super) fn push(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> R
     Ok(Reply::Pushed(id, is_duplicate))
 }
 
+/// Takes an ID away from a job that has failed as often as it may. Returns true if the ID is free.
+fn free_id(jobs: &mut Jobs<'_>, id: &str, new_payload: &[u8], now: u64) -> Result<bool> {
+    let Some(job) = jobs.find(id)? else { return Ok(true) };
+    if (job.receipt.is_some() && !job.has_lapsed(now)) || job.times_failed() < job.attempts {
+        return Ok(false);
+    }
+    if job.attempt >= job.attempts {
+        // It can never run again, although no take has buried it yet.
+        return jobs.bury(&job, Some(LEASE_ENDED), now).map(|_| true);
+    }
+    // It may only have met an outage, so it stays unless the new job repeats it.
+    let (id, time) = (jobs.unused_id("state", id)?, job.due_time());
+    let payload = Some(jobs.remove(&job)?).filter(|old| old != new_payload);
+    if payload.is_some() {
+        jobs.schedule(Job { id, payload, due: String::new(), receipt: None, ..job }, time)?;
+    }
+    Ok(true)
+}
+
 pub(super) fn take(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> Result<Reply> {
     let ttl = call.ttl(TTL_DEFAULT)?;
     let mut jobs = open(txn, call, caller, &[Enumerate, Read, Delete, Write])?;
-    let end = jobs.range("due", &format!("{:0DIGITS$}", caller.now + 1)).prefix;
-    let mut range = ListRange { end: Some(end), ..jobs.range("due", "") };
+    let mut range = jobs.due_by(caller.now);
     let mut buried_bytes = 0;
     for visited in 0..VISITED_MAX {
         range.start = takes(&mut jobs).next.clone();
@@ -135,9 +147,13 @@ pub(super) fn take(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> R
                         (job.id.clone(), job.attempt + 1, caller.now + ttl * 1000);
                     let receipt = format!("{id}.{}", (caller.stamp)(end));
                     let lease_ended = std::mem::take(&mut job.lease_ended) || job.receipt.is_some();
+                    job.lapses = if lease_ended { job.lapses.saturating_add(1) } else { 0 };
+                    let alone = lease_ended
+                        .then(|| must_run_alone(&mut jobs, &job, caller.now + ttl * 500))
+                        .transpose()?;
                     (job.attempt, job.receipt) = (attempt, Some(receipt.clone()));
                     lease(&mut jobs, job, ttl, caller.now)?;
-                    return Ok(Reply::Taken { id, payload, attempt, receipt, lease_ended });
+                    return Ok(Reply::Taken { id, payload, attempt, receipt, alone });
                 }
                 // Somebody has deleted the payload. The rest must not block the queue.
                 None => _ = jobs.remove(&job)?,
@@ -153,6 +169,22 @@ pub(super) fn take(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> R
         }
     }
     Ok(Reply::Nothing)
+}
+
+/// Returns true if an interrupted job has probably killed its workers, or if another crash would use up the attempts of this job or
+/// of one that was interrupted with it. Those are due by `soon`, whereas a living worker keeps its leases beyond that.
+fn must_run_alone(jobs: &mut Jobs<'_>, job: &Job, soon: u64) -> Result<bool> {
+    let mut alone = job.lapses >= LAPSES_MAX || job.attempt + 1 == job.attempts;
+    // Only a script takes several jobs in one call, and it does not need the answer.
+    if !alone && takes(jobs).jobs.len() == 1 {
+        for (key, record) in jobs.txn.list(&jobs.due_by(soon), NEIGHBOURS_MAX)? {
+            alone |= jobs.at(jobs.rest_of("due", &key)?, &record.value)?.is_some_and(|other| {
+                (other.receipt.is_some() || other.lease_ended)
+                    && other.attempts.saturating_sub(other.attempt) == 1
+            });
+        }
+    }
+    Ok(alone)
 }
 
 /// Returns false if the call has as many jobs as an earlier failure allows.
@@ -206,71 +238,28 @@ pub(super) fn settle(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) ->
         Action::Defer => {
             let attempt =
                 job.attempt.saturating_sub(u64::from(!mutant::is(Mutant::QueueDeferUsesAttempt)));
-            jobs.schedule(Job { attempt, receipt: None, ..job }, now + delay)?;
+            jobs.schedule(Job { attempt, receipt: None, failing: None, ..job }, now + delay)?;
         }
         _ => fail(&mut jobs, job, error.as_deref(), now, delay)?,
     }
     Ok(Reply::Done)
 }
 
-fn fail(jobs: &mut Jobs<'_>, job: Job, error: Option<&str>, now: u64, delay: u64) -> Result<()> {
+pub(super) fn fail(
+    jobs: &mut Jobs<'_>,
+    job: Job,
+    error: Option<&str>,
+    now: u64,
+    delay: u64,
+) -> Result<()> {
     if job.attempt >= job.attempts {
         return jobs.bury(&job, error, now).map(drop);
     }
     let backoff = job.backoff_ms();
-    jobs.schedule(Job { receipt: None, ..job }, now.saturating_add(delay.max(backoff)))
-}
-
-/// Counts the failure of a script against the job that it has taken, once its writes are discarded.
-///
-/// The suspects are the jobs that it has not settled, or else all. If there are several, none uses an attempt, and they
-/// run in batches of half the size. Otherwise one bad job would take its whole batch to the dead letters.
-///
-/// A job whose failures do not count goes to the end of its queue instead. If its call had other jobs, it then runs alone.
-pub fn count_failure(txn: &mut Transaction) -> Result<()> {
-    let Some(notes) =
-        txn.coordinated.take().filter(|notes| notes.failure.is_some() && !txn.is_readonly())
-    else {
-        return Ok(());
-    };
-    let all = notes.takes.iter().flat_map(|(name, takes)| {
-        takes
-            .jobs
-            .values()
-            .map(move |take| ((take.is_open, takes.batch == Some(1)), &take.key, name))
-    });
-    let most = all.clone().map(|(suspicion, ..)| suspicion).max();
-    let mut suspects = Vec::from_iter(all.filter(|(suspicion, ..)| Some(*suspicion) == most));
-    suspects.sort();
-    // The script may have failed at the limit on reads.
-    txn.reads = 0;
-    let (now, half) = (txn.now(), suspects.len() / 2);
-    let had_others = notes.takes.values().map(|takes| takes.jobs.len()).sum::<usize>() > 1;
-    for (_, key, name) in suspects.into_iter().take(MOVED_MAX) {
-        let mut jobs = Jobs { txn, name };
-        let position = jobs.rest_of("due", key)?;
-        let Some(value) = jobs.get("due", position)? else { continue };
-        let counts = |job: &Job| notes.counts_all || job.backoff.is_some();
-        match jobs.at(position, &value)? {
-            Some(job) if half > 0 && !counts(&job) && job.failures < FAILURES_TOGETHER => {
-                jobs.store(Job { failures: job.failures + 1, ..job }, true)?;
-            }
-            Some(job) if half == 0 && !counts(&job) => {
-                let batch = if had_others { Some(1) } else { job.batch };
-                jobs.schedule(Job { receipt: None, batch, ..job }, now)?;
-            }
-            Some(job) if half > 0 => jobs.store(Job { batch: Some(half), ..job }, true)?,
-            Some(job) => fail(
-                &mut jobs,
-                Job { attempt: job.attempt + 1, ..job },
-                notes.failure.as_deref(),
-                now,
-                0,
-            )?,
-            None => {}
-        }
-    }
-    Ok(())
+    jobs.schedule(
+        Job { receipt: None, failing: None, ..job },
+        now.saturating_add(delay.max(backoff)),
+    )
 }
 
 pub(super) fn cancel(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> Result<Reply> {

@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use kvdb_core::kv::{BucketId, ScriptName};
+use bytes::Bytes;
+use kvdb_core::kv::coordination::failures::failing_since;
+use kvdb_core::kv::{BucketId, ScriptName, View};
 use parking_lot::Mutex;
 
 use super::failures::Failures;
@@ -59,6 +61,8 @@ pub struct Stats {
     pub usage: Usage,
     slow: Duration,
     trigger_fails_until: Mutex<Option<Instant>>,
+    /// The state key of the job that has been failing for the longest in each bucket. Finding it again would take a scan.
+    failing_jobs: Mutex<BTreeMap<BucketId, Bytes>>,
 }
 
 #[derive(Default)]
@@ -79,6 +83,7 @@ impl Stats {
             usage: Usage::default(),
             slow,
             trigger_fails_until: Mutex::default(),
+            failing_jobs: Mutex::default(),
         }
     }
 
@@ -91,6 +96,20 @@ impl Stats {
     /// Returns true if health should report a trigger.
     pub fn has_failing_trigger(&self) -> bool {
         self.trigger_fails_until.lock().is_some_and(|until| Instant::now() < until)
+    }
+
+    pub(in crate::eval) fn note_failing_job(&self, bucket: BucketId, key: Bytes) {
+        let mut jobs = self.failing_jobs.lock();
+        if jobs.len() >= SCRIPTS_MAX {
+            jobs.pop_first();
+        }
+        jobs.insert(bucket, key);
+    }
+
+    /// The time since which a job in a bucket's work queues has been failing, if it has failed on this node.
+    pub fn job_failing_since(&self, view: &dyn View, bucket: BucketId) -> Option<u64> {
+        let key = self.failing_jobs.lock().get(&bucket)?.clone();
+        failing_since(view, bucket, key)
     }
 
     /// The counts of a script.

@@ -12,13 +12,13 @@ use serde_json::{Value, json};
 
 use super::*;
 
-fn leader() -> Leader {
+pub(super) fn leader() -> Leader {
     let mut leader = Leader::new();
     leader.finalize();
     leader
 }
 
-fn strict_leader() -> Leader {
+pub(super) fn strict_leader() -> Leader {
     let mut leader = leader();
     leader.operate(Operation::ChangePolicy(
         PolicyPatch { strict: Some(true), ..Default::default() }.into(),
@@ -38,7 +38,7 @@ impl Leader {
     }
 
     /// Returns the JSON of a response, or else its status.
-    fn respond(&mut self, kind: BucketRequest) -> Value {
+    pub(super) fn respond(&mut self, kind: BucketRequest) -> Value {
         let (Output::Wrote(_, result) | Output::Read(result)) =
             self.evaluate(&self.request(kind, None)).output
         else {
@@ -52,7 +52,7 @@ impl Leader {
         }
     }
 
-    fn coordinate(&mut self, action: Action, query: &str) -> Value {
+    pub(super) fn coordinate(&mut self, action: Action, query: &str) -> Value {
         let pairs = ["name=q", "payload="]
             .into_iter()
             .chain(query.split('&'))
@@ -63,7 +63,7 @@ impl Leader {
         self.respond(BucketRequest::Coordinate(Call { action, arguments }, Credential::new("s")))
     }
 
-    fn settle(&mut self, action: Action, job: &Value, query: &str) -> Value {
+    pub(super) fn settle(&mut self, action: Action, job: &Value, query: &str) -> Value {
         self.coordinate(action, &format!("receipt={}&{query}", job["receipt"].as_str().unwrap()))
     }
 
@@ -73,7 +73,7 @@ impl Leader {
         job
     }
 
-    fn lua(&mut self, code: &str) -> Value {
+    pub(super) fn lua(&mut self, code: &str) -> Value {
         let source =
             format!("local queue, lock = require('@kvdb/queue'), require('@kvdb/lock') {code}");
         self.operate(Operation::PutScript {
@@ -85,7 +85,7 @@ impl Leader {
         self.respond(BucketRequest::Run(call("s", HttpRequest::default()), Credential::new("s")))
     }
 
-    fn counts(&self) -> [u64; 4] {
+    pub(super) fn counts(&self) -> [u64; 4] {
         let status = inspect::status(&mut self.read(), &page("q")).unwrap();
         assert_eq!(status.oldest_due_age.is_some(), status.due > 0);
         [status.due, status.delayed, status.leased, status.dead]
@@ -284,28 +284,6 @@ fn a_consuming_script_loses_only_the_job_that_makes_it_fail() {
                 leader.dead()
             );
         }
-    }
-}
-
-#[test]
-fn an_outage_kills_no_job_and_a_bad_job_blocks_no_other() {
-    for consumer in
-        ["local job = take() if job then work(job) end", "for job in take do work(job) end"]
-    {
-        let mut leader = leader();
-        leader.lua("kvdb.set('down', 1) for n = 0, 10 do queue.push('q', tostring(n)) end");
-        let source = format!(
-            "local function take() return queue.take('q') end
-            local function work(job) assert(not kvdb.get('down') and job.payload ~= '3') kvdb.incr('sent', 1) queue.ack('q', job.receipt) end {consumer}"
-        );
-        assert!((0..100).all(|_| leader.lua(&source) == 500));
-        leader.lua("kvdb.delete('down')");
-        (0..40).for_each(|_| drop(leader.lua(&source)));
-        assert_eq!(
-            (leader.counts(), &leader.exported()["sent"][..]),
-            ([1, 0, 0, 0], &b"10"[..]),
-            "{consumer}"
-        );
     }
 }
 

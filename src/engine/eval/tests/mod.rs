@@ -18,6 +18,7 @@
 mod call_cache;
 mod coordination;
 mod golden;
+mod queue_failures;
 mod reruns;
 mod triggers;
 

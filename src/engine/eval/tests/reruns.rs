@@ -156,3 +156,30 @@ fn an_encoded_token_is_never_issued_again_with_other_options() {
         }
     }
 }
+
+#[test]
+fn a_request_is_not_sent_again_for_another_order_of_its_fields() {
+    let long = |last| format!(r#"{{"a":[0.1000000000000000000{last}]}}"#);
+    for (first, second, is_same) in [
+        (r#"{"a":1,"b":[{"c":2,"d":3}]}"#, r#"{"b":[{"d":3,"c":2}],"a":1}"#, true),
+        (r#"{"a":1,"b":2}"#, r#"{"b":1,"a":2}"#, false),
+        ("[1,2]", "[2,1]", false),
+        ("ab", "ba", false),
+        (long(1).as_str(), long(2).as_str(), false),
+    ] {
+        let mut leader = Leader::new();
+        let source = "kvdb.fetch('p', {method = 'POST', body = (kvdb.get('body'))})".to_owned();
+        let (mode, condition) = (Default::default(), Condition::Any);
+        leader.operate(Operation::PutScript { name: name("main"), source, mode, condition });
+        let kind = BucketRequest::Run(call("main", HttpRequest::default()), Credential::new("s"));
+        let (mut request, mut sent) = (leader.request(kind, None), 0);
+        for body in [first, second] {
+            leader.lua(&format!("kvdb.set('body', '{body}')"));
+            if let Output::Suspended(work) = leader.evaluate(&request).output {
+                resume(&mut request, work, "");
+                sent += 1;
+            }
+        }
+        assert_eq!(sent, if is_same { 1 } else { 2 }, "{second}");
+    }
+}

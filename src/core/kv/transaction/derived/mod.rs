@@ -1,6 +1,6 @@
-//! The state that a transaction derives from its writes for two features: indexes and coordination.
+//! The state that a transaction derives from its writes for indexes, triggers and coordination.
 //!
-//! Every write must keep it current, so this is the only part of the core that knows those features.
+//! Every write must keep it current, so a transaction knows those features.
 
 pub mod coordinated;
 mod entries;

@@ -1,0 +1,81 @@
+//! The end of a failed call that has taken jobs from work queues.
+
+use kvdb_core::error::{Error, LeaseConflict, Result};
+use kvdb_core::kv::coordination::failures;
+use kvdb_core::kv::{Response, Transaction};
+
+use super::context::{Context, is_node_failure};
+use super::script::check_status;
+use crate::script::{Report, ScriptCall, WARNING_PREFIX};
+
+/// Decides if the end of a call counts against the jobs that it has taken from work queues.
+pub(super) fn note_failed_takes(
+    call: &ScriptCall,
+    report: &mut Report,
+    is_by_trigger: bool,
+) -> Result<()> {
+    if !report
+        .txn
+        .coordinated
+        .as_ref()
+        .is_some_and(|notes| notes.takes.values().any(|own| !own.jobs.is_empty()))
+    {
+        return Ok(());
+    }
+    let error = match &report.result {
+        Ok(answer) if answer.is_completed() => None,
+        // Released scripts may put a job back by rejecting the call.
+        Ok(Response { status: ..500 | 503, .. })
+        | Err(Error::Conflict(_) | Error::PreconditionFailed(_) | Error::Forbidden(_))
+            if !report.txn.is_strict()? =>
+        {
+            let advice =
+                "it is first in its queue again: call `queue.nack` or `queue.defer`, and commit";
+            report.log.push(format!(
+                "{WARNING_PREFIX}script `{}` has rolled back the take of a job, so {advice}",
+                call.name
+            ));
+            None
+        }
+        Ok(answer) => {
+            let body = report.secrets.mask(&answer.body).into_owned().into();
+            check_status(&Response { status: answer.status, body, ..Response::default() }).err()
+        }
+        Err(
+            Error::NotInMemory | Error::Quota { .. } | Error::Lease(LeaseConflict::LockLost, _),
+        ) => None,
+        Err(error) => Some(error.clone()).filter(|error| !is_node_failure(error)),
+    };
+    // In 0.5 no failure used an attempt, so an outage must not empty the queue of a program that has asked for nothing new.
+    let counts_all = is_by_trigger || report.txn.is_strict()?;
+    let notes = report.txn.coordinated.get_or_insert_default();
+    let jobs = notes
+        .takes
+        .iter()
+        .flat_map(|(queue, takes)| takes.jobs.iter().map(move |job| (queue, job)));
+    if error.is_some() && !counts_all && jobs.clone().any(|(_, (_, take))| !take.has_backoff) {
+        // Of several jobs, any may be the cause.
+        let cause = match Vec::from_iter(jobs.take(2)).as_slice() {
+            [(queue, (id, _))] => format!(". It had job {id:?} of queue {queue:?}"),
+            _ => String::new(),
+        };
+        let advice =
+            "so it never becomes a dead letter: push it with `backoff`, or make the bucket strict";
+        report.log.push(format!(
+            "{WARNING_PREFIX}script `{}` has failed without using an attempt of its job, {advice}{cause}",
+            call.name
+        ));
+    }
+    (notes.failure, notes.counts_all) = (error.map(|error| error.to_string()), counts_all);
+    Ok(())
+}
+
+/// Applies that decision, once the call's writes are discarded.
+pub(super) fn count_failure(cx: &Context<'_>, txn: &mut Transaction) -> Result<()> {
+    if let Some(job) = failures::count_failure(txn)?
+        && cx.stats.job_failing_since(&**cx.view, cx.bucket).is_none_or(|known| job.since < known)
+    {
+        cx.stats.note_failing_job(cx.bucket, job.key);
+    }
+    Ok(())
+}
