@@ -10,11 +10,11 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 /// jemalloc's options. By default, it trims a thread's cache after each 64 KiB of allocations, which is less than one batch of
 /// requests takes. Refilling the cache then costs a fifth of the allocator's time. For the same reason, the cache holds a
 /// whole batch of larger objects, such as the futures of requests. Without its background threads, an idle node never returns
-/// memory.
+/// memory. Each arena holds some memory, and by default there are four for each core.
 #[expect(unsafe_code, reason = "jemalloc finds its options by this name")]
 #[unsafe(export_name = "malloc_conf")]
-static ALLOCATOR_OPTIONS: &[u8; 80] =
-    b"background_thread:true,tcache_gc_incr_bytes:8388608,tcache_nslots_small_min:128\0";
+static ALLOCATOR_OPTIONS: &[u8; 90] =
+    b"narenas:8,background_thread:true,tcache_gc_incr_bytes:8388608,tcache_nslots_small_min:128\0";
 
 // Cargo turns the feature on for the program too if it builds a test or an example in the same run.
 const _: () = assert!(

@@ -16,7 +16,7 @@ use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::{BucketId, Transaction};
 use kvdb_engine::eval::{Run, Stats};
 use kvdb_engine::script::{self, PreparedCall, Report, Vm};
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
 use super::disk_reads::DiskReads;
 use super::inline::{self, Attempt};
@@ -38,6 +38,8 @@ type Key = (BucketId, bool);
 /// The threads that run scripts on views.
 pub struct Readers {
     queue: FairQueue<Key, QueuedRead>,
+    /// It has a permit for each thread that may still be started.
+    threads: Arc<Semaphore>,
     bucket_max: usize,
     limits: script::Limits,
     stats: Arc<Stats>,
@@ -65,18 +67,26 @@ impl Readers {
         let threads = threads.saturating_mul(THREADS_FACTOR).max(THREADS_MIN);
         let readers = Arc::new(Readers {
             queue: FairQueue::new(shedding),
+            threads: Arc::new(Semaphore::new(threads)),
             bucket_max: threads / 2,
             limits,
             stats,
             disk_reads,
         });
-        for number in 0..threads {
-            let readers = Arc::clone(&readers);
-            std::thread::Builder::new()
-                .name(format!("reader-{number}"))
-                .spawn(move || readers.work())?;
-        }
+        (0..THREADS_MIN).try_for_each(|_| readers.add_thread())?;
         Ok(readers)
+    }
+
+    /// Starts a thread, unless the pool has all that it may.
+    fn add_thread(self: &Arc<Self>) -> std::io::Result<()> {
+        let Ok(permit) = Arc::clone(&self.threads).try_acquire_owned() else { return Ok(()) };
+        let (readers, name) =
+            (Arc::clone(self), format!("reader-{}", self.threads.available_permits()));
+        let work = move || {
+            readers.work();
+            drop(permit);
+        };
+        std::thread::Builder::new().name(name).spawn(work).map(drop)
     }
 
     /// Runs a script on a transaction whose writes are never committed. Also returns the time that it ran.
@@ -121,13 +131,17 @@ impl Readers {
         self.queue.stop();
     }
 
-    fn work(&self) {
+    fn work(self: &Arc<Self>) {
         let may_run = |queues: &Queues<_, _>, (bucket, is_rerun): Key| {
             queues.running(|(own, _)| own == bucket) < self.bucket_max
                 && !(is_rerun && queues.running(|(_, is_rerun)| is_rerun) >= self.bucket_max)
         };
         let mut vm = None;
-        while let Some((key, queued)) = self.queue.next(may_run) {
+        while let Some((key, queued)) = self.queue.next_if_needed(may_run) {
+            if !self.queue.has_idle_thread() {
+                // If the system refuses, the next call tries again.
+                _ = self.add_thread();
+            }
             let arrived = queued.arrived;
             let is_wasted = queued.has_left() || !self.respond(&mut vm, queued);
             self.queue.done(key, is_wasted.then_some(arrived));

@@ -16,7 +16,7 @@
 //! fast lane plus twice the number of long requests that may run: threads aside or spare, and threads of the slow lane.
 //!
 //! A bucket wakes the thread that has run last, and no more threads take turns than the fast lane has places. So work stays
-//! where the caches are warm.
+//! where the caches are warm. Places are added while all are in use, and an idle thread ends together with its place.
 //!
 //! While many buckets wait for a commit, a ready bucket wakes no thread until more are ready or those commits are done. Many quiet
 //! buckets thus share syncs and messages, as the requests of one busy bucket do.
@@ -28,12 +28,13 @@ pub(super) mod time_limit;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::thread::{self, Thread};
+use std::thread::Thread;
 
 use kvdb_core::error::{Error, Result};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::bucket_queue::{BucketQueue, is_worth_a_turn};
+use super::waiting::{KEPT_THREADS, park};
 
 /// The lanes, and the threads that serve them.
 pub(super) struct Pool {
@@ -57,6 +58,8 @@ struct Lanes {
     slow_ready: VecDeque<Arc<BucketQueue>>,
     /// Buckets for whose commits the ready ones may wait.
     committing: usize,
+    /// The places of the fast lane.
+    places: usize,
     /// Threads with a place in the fast lane.
     fast: usize,
     /// Threads among them that wait for a bucket. The last one has run most recently.
@@ -86,7 +89,7 @@ pub(super) enum Lane {
 impl Pool {
     pub(super) fn new(fast_max: usize, slow_max: usize) -> Self {
         Pool {
-            lanes: Mutex::default(),
+            lanes: Mutex::new(Lanes { places: fast_max.min(KEPT_THREADS), ..Lanes::default() }),
 
             fast_place: Condvar::new(),
             slow_work: Condvar::new(),
@@ -164,14 +167,17 @@ impl Pool {
                 return None;
             }
             if let Some(queue) = lanes.ready.pop_front() {
+                if lanes.fast_waiting.is_empty() && lanes.places < self.fast_max {
+                    lanes.places += 1;
+                    self.fast_place.notify_one();
+                    self.missing_thread.notify_one();
+                }
                 return Some(queue);
             }
-            let own = thread::current();
-            let id = own.id();
-            lanes.fast_waiting.push(own);
-            MutexGuard::unlocked(&mut lanes, thread::park);
-            // After a spurious wakeup, the thread is still listed.
-            lanes.fast_waiting.retain(|other| other.id() != id);
+            if park(&mut lanes, |own| &mut own.fast_waiting, true) {
+                (lanes.fast, lanes.places) = (lanes.fast - 1, lanes.places - 1);
+                return None;
+            }
         }
     }
 
@@ -207,7 +213,7 @@ impl Pool {
         lanes.aside += 1;
         let has_spare = lanes.spare > 0;
         // Counted, not assumed: another thread that steps aside now may rely on the same spare one.
-        let lacking = lanes.fast + lanes.spare < self.fast_max;
+        let lacking = lanes.fast + lanes.spare < lanes.places;
         drop(lanes);
         if has_spare {
             self.fast_place.notify_one();
@@ -253,7 +259,7 @@ impl Pool {
             self.slow_work.notify_one();
         }
         lanes.spare += 1;
-        while !lanes.stopped && lanes.fast >= self.fast_max {
+        while !lanes.stopped && lanes.fast >= lanes.places {
             self.fast_place.wait(&mut lanes);
         }
         lanes.spare -= 1;
@@ -268,7 +274,7 @@ impl Pool {
             if lanes.stopped {
                 return None;
             }
-            if lanes.fast + lanes.spare < self.fast_max {
+            if lanes.fast + lanes.spare < lanes.places {
                 lanes.fast += 1;
                 return Some(Lane::Fast);
             }
@@ -453,7 +459,7 @@ mod tests {
             [(0, 1, 0), (7, 1, 0), (8, 1, 1), (8, 24, 0), (20, 1, 13), (20, 30, 10)]
         {
             let pool = Pool::new(1, 1);
-            pool.lanes.lock().fast_waiting.push(thread::current());
+            pool.lanes.lock().fast_waiting.push(std::thread::current());
             (0..committing).for_each(|_| pool.begin_commit());
             (0..ready).for_each(|number| pool.schedule(queue(number)));
             for _ in 0..commits_waited {

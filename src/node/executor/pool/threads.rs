@@ -191,6 +191,30 @@ mod tests {
     }
 
     #[test]
+    fn the_number_of_threads_follows_the_load() {
+        let (pool, together) = (&Pool::new(64, 1), &std::sync::Barrier::new(21));
+        std::thread::scope(|scope| {
+            let work = move || serve(pool, Lane::Fast, |_, _| _ = together.wait());
+            scope.spawn(move || {
+                keep_started(pool, |_, _| {
+                    std::thread::Builder::new().spawn_scoped(scope, work).map(drop)
+                })
+            });
+            let idle = [(); 2].map(|()| {
+                (0..20).for_each(|number| pool.schedule(queue(number)));
+                together.wait();
+                let begun = std::time::Instant::now();
+                while pool.threads() > 4 && begun.elapsed() < Duration::from_secs(30) {
+                    std::thread::sleep(Duration::from_millis(5));
+                }
+                pool.threads() <= 4
+            });
+            pool.stop();
+            assert_eq!(idle, [true; 2]);
+        });
+    }
+
+    #[test]
     fn a_refused_thread_is_started_later() {
         let pool = Pool::new(1, 1);
         let mut tries = 0;

@@ -3,17 +3,17 @@
 use std::collections::{HashMap, VecDeque};
 use std::hash::Hash;
 use std::sync::Arc;
+use std::thread::Thread;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-use super::{WaitQueue, Waiter};
+use super::{WaitQueue, Waiter, park};
 use crate::executor::Shedding;
 
 /// A queue for each key, which is usually a bucket.
 pub(in crate::executor) struct FairQueue<K, T> {
     queues: Mutex<Queues<K, T>>,
-    work: Condvar,
     /// Wakes the thread that polls, which sleeps while nothing waits.
     first_work: Condvar,
     shedding: Arc<Shedding>,
@@ -27,6 +27,7 @@ pub(in crate::executor) struct Queues<K, T> {
     turns: VecDeque<K>,
     /// The key of each piece of work that runs.
     running: Vec<K>,
+    idle: Vec<Thread>,
     len: usize,
     is_stopped: bool,
 }
@@ -67,9 +68,10 @@ impl<K: Copy + Eq + Hash, T: Waiter> Queues<K, T> {
 
 impl<K: Copy + Eq + Hash, T: Waiter> FairQueue<K, T> {
     pub(in crate::executor) fn new(shedding: Arc<Shedding>) -> Self {
-        let (waiting, turns, running) = Default::default();
-        let queues = Mutex::new(Queues { waiting, turns, running, len: 0, is_stopped: false });
-        FairQueue { queues, work: Condvar::new(), first_work: Condvar::new(), shedding }
+        let (waiting, turns, running, idle) = Default::default();
+        let queues =
+            Mutex::new(Queues { waiting, turns, running, idle, len: 0, is_stopped: false });
+        FairQueue { queues, first_work: Condvar::new(), shedding }
     }
 
     /// Queues work, or returns it if the pool has stopped or is full. Work that has begun goes first, and always has room.
@@ -96,8 +98,7 @@ impl<K: Copy + Eq + Hash, T: Waiter> FairQueue<K, T> {
         if queues.len == 1 {
             self.first_work.notify_one();
         }
-        drop(queues);
-        self.work.notify_one();
+        wake_one(queues);
         Ok(())
     }
 
@@ -107,7 +108,19 @@ impl<K: Copy + Eq + Hash, T: Waiter> FairQueue<K, T> {
         &self,
         may_run: impl Fn(&Queues<K, T>, K) -> bool,
     ) -> Option<(K, T)> {
-        self.wait(may_run, |queues| self.work.wait(queues))
+        self.wait(may_run, |queues| park(queues, |own| &mut own.idle, false))
+    }
+
+    /// The same for a pool that starts threads as it needs them. It also returns `None` if this one is not needed.
+    pub(in crate::executor) fn next_if_needed(
+        &self,
+        may_run: impl Fn(&Queues<K, T>, K) -> bool,
+    ) -> Option<(K, T)> {
+        self.wait(may_run, |queues| park(queues, |own| &mut own.idle, true))
+    }
+
+    pub(in crate::executor) fn has_idle_thread(&self) -> bool {
+        !self.queues.lock().idle.is_empty()
     }
 
     /// The same for a condition that depends on the time. It takes no signal away from the other threads.
@@ -116,21 +129,24 @@ impl<K: Copy + Eq + Hash, T: Waiter> FairQueue<K, T> {
         interval: Duration,
         may_run: impl Fn(&Queues<K, T>, K) -> bool,
     ) -> Option<(K, T)> {
-        self.wait(may_run, |queues| match queues.len {
-            0 => self.first_work.wait(queues),
-            _ => _ = self.first_work.wait_for(queues, interval),
+        self.wait(may_run, |queues| {
+            match queues.len {
+                0 => self.first_work.wait(queues),
+                _ => _ = self.first_work.wait_for(queues, interval),
+            }
+            false
         })
     }
 
     fn wait(
         &self,
         may_run: impl Fn(&Queues<K, T>, K) -> bool,
-        wait: impl Fn(&mut MutexGuard<'_, Queues<K, T>>),
+        wait: impl Fn(&mut MutexGuard<'_, Queues<K, T>>) -> bool,
     ) -> Option<(K, T)> {
         let mut queues = self.queues.lock();
         while !queues.is_stopped {
             match self.take(&mut queues, &may_run) {
-                None => wait(&mut queues),
+                None if !wait(&mut queues) => {}
                 work => return work,
             }
         }
@@ -164,7 +180,7 @@ impl<K: Copy + Eq + Hash, T: Waiter> FairQueue<K, T> {
         queues.change(key, |queue| wasted.map(|since| queue.note_wasted(since, Instant::now())));
         // This thread takes the next work itself, but may have freed the share of another key too.
         if queues.len > 1 {
-            self.work.notify_one();
+            wake_one(queues);
         }
     }
 
@@ -172,8 +188,15 @@ impl<K: Copy + Eq + Hash, T: Waiter> FairQueue<K, T> {
     pub(in crate::executor) fn stop(&self) -> Vec<T> {
         let mut queues = self.queues.lock();
         (queues.is_stopped, queues.len, queues.turns) = (true, 0, VecDeque::new());
-        self.work.notify_all();
+        queues.idle.iter().for_each(Thread::unpark);
         self.first_work.notify_all();
         queues.waiting.drain().flat_map(|(_, queue)| queue.into_waiters()).collect()
+    }
+}
+
+fn wake_one<K, T>(mut queues: MutexGuard<'_, Queues<K, T>>) {
+    if let Some(thread) = queues.idle.pop() {
+        drop(queues);
+        thread.unpark();
     }
 }

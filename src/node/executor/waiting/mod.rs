@@ -10,10 +10,12 @@
 
 mod bucket_order;
 mod fair_queue;
+mod idle_threads;
 #[cfg(test)]
 mod tests;
 mod wait_queue;
 
 pub(super) use bucket_order::{BucketOrder, Class};
 pub(super) use fair_queue::{FairQueue, Queues};
+pub(super) use idle_threads::{KEPT_THREADS, park};
 pub(super) use wait_queue::{WaitQueue, Waiter};
