@@ -59,7 +59,7 @@ pub(super) async fn dispatch(
         )
         .into());
     }
-    let retry = LeaderRetry::begin();
+    let mut retry = LeaderRetry::begin();
     loop {
         let failure = match attempt(server, head, body, endpoint).await {
             Ok(response) if response.status().is_success() && denies_success(endpoint) => {

@@ -79,8 +79,12 @@ async fn relay(
     let slot = head.origin.connection.as_ref().map(|own| own.open_another(bucket)).transpose()?;
     let node = server.node.clone();
     let mut stopping = async move { node.stopping().await }.boxed();
-    let sending =
-        server.relay.send(placement.forwarded_to().unwrap_or_default(), &request, body, is_read);
+    let sending = server.node.relay().send(
+        placement.forwarded_to().unwrap_or_default(),
+        &request,
+        body,
+        is_read,
+    );
     let count =
         |error: &Error| metrics::count_moved_failures(Relay::is_targets_fault(error).into());
     let Relayed { mut response, silence } = tokio::select! {

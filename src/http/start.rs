@@ -57,6 +57,7 @@ impl Server {
     pub fn open(mut config: Config, force: Option<Force>) -> BoxFuture<'static, Result<Self>> {
         Box::pin(async move {
             metrics::install()?;
+            connections::reserve_files(config.watches_max);
             let tls = config.load_tls()?;
             if let Some(keys) = &tls {
                 tokio::spawn(Arc::clone(keys).follow_files());

@@ -104,14 +104,14 @@ impl Names {
             let name = name.borrow();
             (usable(&name).is_some(), name.was_slow, name.begun)
         };
-        let ended = name.wait_for(|name| !name.is_running || name.begun != begun);
-        match begun.filter(|_| has_old) {
-            Some(begun) if self.is_for_requests => {
-                _ = timeout_at(begun + REQUEST_WAIT, ended).await
-            }
-            Some(_) if was_slow => drop(ended),
-            Some(begun) => _ = timeout_at(begun + REFRESH_WAIT, ended).await,
-            None => _ = timeout(LOOKUP_WAIT, ended).await,
+        let has_ended = |name: &Name| !name.is_running || name.begun != begun;
+        if let Some(begun) = begun.filter(|_| has_old && (self.is_for_requests || !was_slow)) {
+            let wait = if self.is_for_requests { REQUEST_WAIT } else { REFRESH_WAIT };
+            _ = timeout_at(begun + wait, name.wait_for(has_ended)).await;
+        }
+        // The old addresses may have expired during that wait.
+        if usable(&name.borrow()).is_none() {
+            _ = timeout(LOOKUP_WAIT, name.wait_for(has_ended)).await;
         }
         let name = name.borrow();
         let failed =
@@ -128,6 +128,14 @@ impl Names {
         let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
         self.resolve(host, port.parse().map_err(|_| io::Error::other("the address has no port"))?)
             .await
+    }
+
+    /// Notes a request that may use an open connection. The next connection then has recent addresses to fall back on.
+    pub fn keep_fresh(&self, host: &str) {
+        let begun = self.known.lock().get(host).and_then(|name| name.borrow().begun);
+        if begun.is_some_and(|begun| begun.elapsed() > REQUEST_AGE_MAX / 3) {
+            self.refresh(host);
+        }
     }
 
     /// Returns true if a name has been resolved.
@@ -266,6 +274,28 @@ mod tests {
             (connect(&names).await, names.failure()),
             ("192.0.2.2".into(), Some(("host".into(), "unknown".into())))
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_keeps_waiting_if_its_old_address_expires_meanwhile() {
+        let names = Names { is_for_requests: true, ..names(&[(0, Some(&[1])), (3, Some(&[2]))]) };
+        names.resolve("host", 1).await.unwrap();
+        sleep(59 * SECOND).await;
+        assert_eq!(names.resolve("host", 1).await.unwrap()[0].to_string(), "192.0.2.2:1");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_name_in_use_has_an_address_when_lookups_begin_to_fail() {
+        let lookups =
+            names(&[(0, Some(&[1])), (0, Some(&[1])), (0, Some(&[1])), (0, Some(&[2])), (0, None)]);
+        let names = Names { is_for_requests: true, ..lookups };
+        names.resolve("host", 1).await.unwrap();
+        for _ in 0..65 {
+            names.keep_fresh("host");
+            sleep(SECOND).await;
+        }
+        assert_eq!(connect(&names).await, "192.0.2.2");
+        assert_eq!(names.failure(), Some(("host".into(), "unknown".into())));
     }
 
     #[tokio::test(start_paused = true)]

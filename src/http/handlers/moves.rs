@@ -97,7 +97,8 @@ async fn check_target(
 ) -> std::result::Result<(), String> {
     let sent = [(MOVED_HOPS, "1"), (HeaderName::from_static("x-forwarded-for"), EXAMPLE_CLIENT)];
     let seen = server
-        .relay
+        .node
+        .relay()
         .probe(
             url,
             sent.map(|(name, value)| (name, HeaderValue::from_static(value))).into_iter().collect(),

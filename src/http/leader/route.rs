@@ -22,6 +22,8 @@ use crate::server::state::ServerState;
 /// Maximum time that a request waits for a leader. On the new leader it may wait longer, until that is ready
 /// (`group/calls.rs`).
 const LEADER_WAIT: Duration = Duration::from_secs(2);
+/// An attempt that takes longer than this has waited in a queue.
+const QUEUED_TIME: Duration = Duration::from_millis(500);
 /// Pause before a request is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
@@ -56,19 +58,30 @@ fn has_no_effect(error: &Error) -> bool {
 /// Has a request tried again until there is a leader.
 pub(crate) struct LeaderRetry {
     deadline: Instant,
+    attempt_begun: Instant,
 }
 
 impl LeaderRetry {
     /// Begins the time that a request may wait for a leader.
     pub(crate) fn begin() -> Self {
-        LeaderRetry { deadline: Instant::now() + LEADER_WAIT }
+        let now = Instant::now();
+        LeaderRetry { deadline: now + LEADER_WAIT, attempt_begun: now }
     }
 
     /// Pauses after a failed attempt; then the request may be tried again. Fails with the request's answer if
     /// it may not, or if it has waited for too long.
-    pub(crate) async fn pause_after(&self, failure: Failure) -> std::result::Result<(), Failure> {
+    pub(crate) async fn pause_after(
+        &mut self,
+        failure: Failure,
+    ) -> std::result::Result<(), Failure> {
         if !has_no_effect(&failure.error) {
             return Err(failure);
+        }
+        // The request has queued at a leader that has only just stepped down, so its wait for the next one begins now.
+        if matches!(failure.error, Error::NotLeader { .. })
+            && self.attempt_begun.elapsed() > QUEUED_TIME
+        {
+            *self = Self::begin();
         }
         if Instant::now() >= self.deadline {
             let waited = "an election is in progress; retry. If that lasts, run `kvdb status`. If most nodes have lost their data, \
@@ -76,6 +89,7 @@ impl LeaderRetry {
             return Err(Error::NoLeader(waited.to_owned()).into());
         }
         tokio::time::sleep(RETRY_PAUSE).await;
+        self.attempt_begun = Instant::now();
         Ok(())
     }
 }
@@ -84,22 +98,32 @@ impl LeaderRetry {
 mod tests {
     use super::*;
 
-    #[tokio::test]
-    async fn retries_end_after_some_time() {
-        let retry = LeaderRetry { deadline: Instant::now() + RETRY_PAUSE * 2 };
-        let pause = || retry.pause_after(Error::NotLeader { leader: None }.into());
-        let mut pauses = 0;
-        while pause().await.is_ok() {
-            pauses += 1;
+    #[tokio::test(start_paused = true)]
+    async fn time_in_an_old_leaders_queue_is_no_wait_for_an_election() {
+        let (deposed, unready) = (Error::NotLeader { leader: None }, Error::NoLeader("x".into()));
+        // Each case has the milliseconds of its first attempts, and the time at which the request fails.
+        for (attempts, error, end) in [
+            (&[][..], &deposed, 2000),
+            (&[2500], &deposed, 4500),
+            (&[0, 2500, 2500], &deposed, 7040),
+            (&[3000], &unready, 3000),
+        ] {
+            let (mut retry, begun) = (LeaderRetry::begin(), Instant::now());
+            for time in attempts.iter().chain(std::iter::repeat(&0)) {
+                tokio::time::advance(Duration::from_millis(*time)).await;
+                if let Err(failure) = retry.pause_after(error.clone().into()).await {
+                    assert!(matches!(failure.error, Error::NoLeader(_)));
+                    break;
+                }
+            }
+            assert_eq!(begun.elapsed().as_millis(), end, "{attempts:?}");
         }
-        assert!((1..=2).contains(&pauses));
-        assert!(matches!(pause().await, Err(Failure { error: Error::NoLeader(_), .. })));
     }
 
     #[tokio::test]
     async fn only_what_was_not_proposed_is_tried_again() {
         let attempts = async |errors: &[Error]| {
-            let retry = LeaderRetry::begin();
+            let mut retry = LeaderRetry::begin();
             for (index, error) in errors.iter().enumerate() {
                 if let Err(failure) = retry.pause_after(error.clone().into()).await {
                     return (index + 1, Err(failure.error));

@@ -36,8 +36,8 @@ use hyper_util::server::conn::auto::Builder;
 use kvdb_core::api::Applied;
 use kvdb_core::api::paths;
 use kvdb_core::error::Error;
-use kvdb_node::node::{DATABASES_MAX, further_table_files, open_files_max};
 use kvdb_replica::metrics;
+use kvdb_replica::storage::{self, open_files_max};
 use kvdb_replica::tls::{Keys, begins_with_tls};
 use smol_str::SmolStr;
 use socket2::SockRef;
@@ -117,11 +117,17 @@ struct Limits {
 impl Limits {
     /// The limits of a process that may have this many files and watches open.
     fn new(files: usize, watches: usize) -> Self {
-        let others = OTHER_FILES_MAX.min(files / 2) + DATABASES_MAX * further_table_files(files);
+        let others = OTHER_FILES_MAX.min(files / 2);
         let connections = (CONNECTIONS_MAX + watches).min(files - others);
         let connections = u32::try_from(connections).unwrap_or(u32::MAX);
         Limits { connections, unsent_time: UNSENT_TIME, finish_time: FINISH_TIME }
     }
+}
+
+/// Leaves to table files only the descriptors that connections do not need.
+pub(crate) fn reserve_files(watches_max: Option<usize>) {
+    let watches = watches_max.unwrap_or(WATCHES_DEFAULT);
+    storage::reserve_files(watches.saturating_add(CONNECTIONS_MAX + OTHER_FILES_MAX));
 }
 
 /// Returns the limit on watches. The default leaves a quarter of the connections to other requests.

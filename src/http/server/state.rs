@@ -8,7 +8,6 @@ use kvdb_core::kv::{Operation, Policy, Role, token};
 use kvdb_engine::eval::{BucketRequest, CallResult};
 use kvdb_node::config::{Config, CreateBuckets, ScriptRouting, Task, Toggle};
 use kvdb_node::node::Node;
-use kvdb_node::outbound::Relay;
 use parking_lot::Mutex;
 
 use std::sync::Arc;
@@ -45,8 +44,6 @@ pub(crate) struct ServerState {
     /// The same limits once more, for requests that renew or end a lease.
     pub(crate) lease_rates: Rates,
     pub(crate) move_settings: MoveSettings,
-    /// Forwards the requests of buckets that have moved.
-    pub(crate) relay: Relay,
     /// The counts of dead letters by bucket number, and the time until which the metrics may use them.
     pub(crate) queues: Mutex<(Instant, Vec<kvdb_replica::metrics::QueueFigures>)>,
     /// Returns the OpenAPI document. Handlers cannot import it: it is made from the table that names them.
@@ -104,7 +101,6 @@ impl ServerState {
             rates: Rates::new(config),
             lease_rates: Rates::new(config),
             move_settings: move_settings(config),
-            relay: Relay::default(),
             queues: Mutex::new((Instant::now(), Vec::new())),
             openapi,
         }

@@ -54,7 +54,6 @@ pub use admin_key::PREVIOUS_ADMIN_KEY;
 use backup_record::BackupRecord;
 pub use health::HEALTH_KINDS;
 use identity::StoredIdentity;
-pub use kvdb_replica::storage::{DATABASES_MAX, further_table_files, open_files_max};
 use peer_messages::{ADOPT, Hello, TICKET, TicketRequest, TicketResponse};
 pub use recovery::{Force, found_restored, prepare_data};
 pub use start::Environment;
@@ -74,6 +73,7 @@ struct Inner {
     /// The last id that this node gave to a new node.
     last_drawn: Mutex<NodeId>,
     tickets: Tickets,
+    relay: crate::outbound::Relay,
     clock_skew_max_ms: i64,
     admin_keys: AdminKeys,
     peer_addr: String,
@@ -106,6 +106,11 @@ struct Inner {
 }
 
 impl Node {
+    /// Forwards the requests of buckets that have moved.
+    pub fn relay(&self) -> &crate::outbound::Relay {
+        &self.0.relay
+    }
+
     /// The node id.
     pub fn id(&self) -> NodeId {
         self.0.host.identity.node_id

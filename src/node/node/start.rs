@@ -108,6 +108,7 @@ impl Node {
             answers: members::LastResponses::default(),
             backup: Mutex::default(),
             warnings: Mutex::default(),
+            relay: Default::default(),
             judgement: Mutex::default(),
             renewing: AtomicBool::new(false),
             handover: Mutex::new(None),

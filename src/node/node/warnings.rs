@@ -7,6 +7,7 @@ use kvdb_core::api::WarningKind;
 use kvdb_core::api::time::show;
 use kvdb_core::error::Result;
 use kvdb_core::kv::{BucketMeta, DIRECTORY, View, store};
+use kvdb_replica::dns::Names;
 use kvdb_replica::metrics;
 use kvdb_replica::peer::{HELLO, NodeId};
 use kvdb_replica::raft::HoldLimit;
@@ -104,11 +105,11 @@ impl Node {
     pub(super) fn warn_of_slow_dns(&self) {
         let message = || {
             format!(
-                "DNS lookups on node {} take over a second, so it finds a member's new address late: check its resolvers",
+                "DNS lookups on node {} take over a second, so it finds a new address late: check its resolvers",
                 self.id()
             )
         };
-        let names = &self.0.host.peers.addresses().names;
+        let names: [&Names; 2] = [&self.0.host.peers.addresses().names, self.relay().names()];
         let failed = |(host, error)| {
             format!(
                 "node {} cannot look up `{host}` in DNS ({error}): check that name, and the node's resolvers",
@@ -117,7 +118,11 @@ impl Node {
         };
         self.warn(
             WarningKind::SlowDns,
-            names.failure().map(failed).or_else(|| names.is_slow().then(message)),
+            names
+                .into_iter()
+                .find_map(Names::failure)
+                .map(failed)
+                .or_else(|| names.into_iter().any(Names::is_slow).then(message)),
         );
     }
 

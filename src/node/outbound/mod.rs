@@ -232,6 +232,7 @@ impl Outbound {
         let (send, url) = (attempt.send, url(attempt).map_err(|error| error.to_string())?);
         let guard =
             Guard { members: self.members_at(&url, &attempt.members).await, ..self.guard.clone() };
+        url.domain().inspect(|host| guard.names.keep_fresh(host));
         // reqwest calls no resolver for an IP address.
         url.host_str().and_then(literal).map(|address| guard.check(address)).transpose()?;
         // The shared client's resolver does not know the port.

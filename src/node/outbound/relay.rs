@@ -111,13 +111,17 @@ impl Drop for Suspicion<'_> {
 }
 
 impl Relay {
+    pub(crate) fn names(&self) -> &Names {
+        &self.hosts.0
+    }
+
     /// Also waits for the first lookup of the host, which would otherwise count as the node's silence.
     async fn target(&self, url: &str) -> Result<Arc<Target>> {
-        if let Some(host) = url::Url::parse(url).ok().as_ref().and_then(url::Url::domain)
-            && !self.hosts.0.knows(host)
-        {
+        match url::Url::parse(url).ok().as_ref().and_then(url::Url::domain) {
+            Some(host) if self.names().knows(host) => self.names().keep_fresh(host),
             // The request reports a failure.
-            _ = self.hosts.0.resolve(host, 0).await;
+            Some(host) => _ = self.names().resolve(host, 0).await,
+            None => {}
         }
         let client = self
             .client
@@ -219,6 +223,8 @@ impl Target {
         let request = Request::head(format!("{}/livez", self.url)).body(Body::empty());
         let mut request = request.map_err(|error| error.to_string())?;
         *request.headers_mut() = headers;
+        // An open watch sends nothing but these probes.
+        request.uri().host().inspect(|host| self.hosts.0.keep_fresh(host));
         let mut sending = self.client.request(request);
         let mut sent = timeout(PROBE_TIME_MAX, &mut sending).await;
         // A new connection may have spent most of that time waiting for a lookup.

@@ -512,6 +512,8 @@ mod tests {
             second - first
         };
         assert_eq!([8192, 65_536].map(|limit| reopened(limit) > 0), [true, false]);
+        crate::storage::reserve_files(62_048);
+        assert_eq!([62_048, 65_536].map(table_files), [512, 1384]);
     }
 
     /// This also prints the figures of the sizing guide.

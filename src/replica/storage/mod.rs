@@ -61,7 +61,6 @@ pub use space::Space;
 pub use state::{ScanFigures, State};
 pub use stopped::StoppedState;
 pub use threads::{
-    DATABASES_MAX, further_table_files, lower_priority, open_files_max, run_blocking,
-    spawn_low_priority,
+    lower_priority, open_files_max, reserve_files, run_blocking, spawn_low_priority,
 };
 pub use workspace::Workspace;

@@ -2,6 +2,7 @@
 //! have open.
 
 use std::future::Future;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{LazyLock, Once};
 use std::thread::JoinHandle;
 
@@ -14,15 +15,21 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 const LOW_PRIORITY: i32 = 5;
 
 /// Maximum databases with open table files: one in use, one that replaces it, and checkpoints that are read.
-pub const DATABASES_MAX: usize = 4;
-/// The files that a node's connections and other work need by default.
-const USUAL_FILES: usize = 42_048;
+const DATABASES_MAX: usize = 4;
+/// The files that a node's connections and other work need. Like the limit on files, this applies to the whole process.
+static RESERVED_FILES: AtomicUsize = AtomicUsize::new(42_048);
 /// These are 1 TiB of table files.
 const FURTHER_FILES_MAX: usize = 16_384;
 
+/// Keeps this many files from the databases that are opened afterwards.
+pub fn reserve_files(files: usize) {
+    RESERVED_FILES.fetch_max(files, Ordering::Relaxed);
+}
+
 /// The table files that each database may keep open beyond its usual ones, if the process may have this many files.
-pub fn further_table_files(files: usize) -> usize {
-    (files.saturating_sub(USUAL_FILES) / DATABASES_MAX).min(FURTHER_FILES_MAX)
+pub(super) fn further_table_files(files: usize) -> usize {
+    (files.saturating_sub(RESERVED_FILES.load(Ordering::Relaxed)) / DATABASES_MAX)
+        .min(FURTHER_FILES_MAX)
 }
 
 /// The number of compactions that may run at once: one for each four cores.

@@ -135,7 +135,7 @@ impl Relay {
     }
 
     async fn forward(&self, calls: Bytes) -> std::result::Result<Bytes, Failure> {
-        let retry = LeaderRetry::begin();
+        let mut retry = LeaderRetry::begin();
         loop {
             match forward(&self.server, &self.head, calls.clone()).await {
                 Ok(response) => return Ok(read_lines(response).await?),

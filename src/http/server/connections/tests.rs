@@ -192,6 +192,10 @@ fn connections_leave_files_for_the_rest_of_the_node() {
         [42_048, 50_000, 65_536].map(|files| Limits::new(files, 30_000).connections),
         [40_000; 3]
     );
+    assert_eq!(
+        [50_000, 65_536, 100_000].map(|files| Limits::new(files, 50_000).connections),
+        [47_952, 60_000, 60_000]
+    );
 }
 
 fn http2_frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
