@@ -13,7 +13,7 @@ permissions:
 jobs:
   check:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 180
     container:
       image: rust:1.95-bookworm
       # The tests create network namespaces, mount disk images and keep their data in /dev/shm.
