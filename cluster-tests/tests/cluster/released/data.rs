@@ -296,6 +296,10 @@ async fn check_responses(cluster: &Cluster, id: u64, exchanges: &str) {
             && let Some(receipt) = job["receipt"].as_str()
         {
             answer = answer.replace(receipt, "RECEIPT");
+            // A release may add fields, and 0.7 lacks this one.
+            if exchange.answer.ends_with(r#""lease_ended":true}"#) {
+                answer = answer.replace(r#","alone":false}"#, "}");
+            }
         }
         let mut headers = exchange.answer_headers.iter();
         let same = reply.status == exchange.status
