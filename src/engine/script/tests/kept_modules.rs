@@ -4,6 +4,7 @@ use super::*;
 use crate::script::keeper::{BROKEN_RULE, RECORDINGS};
 
 /// A module with every kind of object that a call could change.
+/// It passes no number to `tostring`, whose steps differ if a garbage collection is due: Luau then skips its shortcut.
 const BASE: &str = r#"
 local M = {list = {}, map = {a = 1, b = 2, gone = nil}, setting = "plain", weak = setmetatable({}, {__mode = "k"})}
 for i = 1, 5 do table.insert(M.list, i) end
@@ -17,8 +18,8 @@ function M.global(value) global = value end
 function M.show()
   local keys = {}
   for key in M.map do table.insert(keys, tostring(key)) end
-  return table.concat({count, #hidden, global, #M.list, M.list[1] or "-", M.setting, M.text, tostring(M.object.inherited),
-    tostring(M.object.own), tostring(M.removed), tostring(table.isfrozen(M.map)), table.concat(keys)}, " ")
+  return table.concat({count, #hidden, global, #M.list, M.list[1] or "-", M.setting, M.text, `{M.object.inherited}`,
+    `{M.object.own}`, tostring(M.removed), tostring(table.isfrozen(M.map)), table.concat(keys)}, " ")
 end
 return M"#;
 
