@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use kvdb_core::error::{Error, Failure, Result};
 use kvdb_core::kv::coordination::call::ONCE;
+use kvdb_core::kv::coordination::failures;
 use kvdb_core::kv::{
     BucketId, BucketMeta, Command, CommandId, Effect, Finished, Overlay, Record, Replaced,
     Response, Row, SharedView, Table, Transaction, idempotency,
@@ -14,13 +15,14 @@ use kvdb_core::mutant::{self, Mutant};
 
 use super::diagnostics::stats::Stats;
 use super::output::{Evaluation, Output, StepResult, Written};
-use super::queues;
 use super::request::Request;
 use crate::script::{self, Entropy, PreparedCall, Report, Suspension, Vm, Watchdog};
 
 /// Locks and rate limits may exceed a bucket's quotas by this much, so that a consumer can drain a full bucket.
 const LEASE_KEYS_MAX: u64 = 100;
 const LEASE_BYTES_MAX: u64 = 64 << 10;
+/// Maximum bytes of a script's output that its failure quotes.
+const OUTPUT_QUOTED_MAX: usize = 200;
 
 /// The limits that a leader enforces.
 #[derive(Clone)]
@@ -169,6 +171,19 @@ impl Context<'_> {
             .inspect_err(|_| txn.discard())
     }
 
+    /// Counts a failed call against the jobs that it has taken, once its writes are discarded.
+    pub(super) fn count_failure(&self, txn: &mut Transaction) -> Result<()> {
+        if let Some(job) = failures::count_failure(txn)?
+            && self
+                .stats
+                .job_failing_since(&**self.view, self.bucket)
+                .is_none_or(|known| job.since < known)
+        {
+            self.stats.note_failing_job(self.bucket, job.key);
+        }
+        Ok(())
+    }
+
     /// Ends a transaction. There is a command if anything was written, or if the request has treated a row as expired.
     pub(super) fn conclude(&self, mut txn: Transaction, ran: Result<Ran>) -> Evaluation {
         let (mut result, effect, step) = match ran {
@@ -192,7 +207,7 @@ impl Context<'_> {
             }
         };
         let has_own_writes = effect.is_some() || txn.writes().next().is_some();
-        if !has_own_writes && let Err(error) = queues::count_failure(self, &mut txn) {
+        if !has_own_writes && let Err(error) = self.count_failure(&mut txn) {
             txn.discard();
             result = Err(Failure::at(txn.read_revision(), error));
         }
@@ -225,4 +240,19 @@ impl Context<'_> {
 /// Returns true if an error is the node's. Such an error does not count against an unattended script.
 pub(super) fn is_node_failure(error: &Error) -> bool {
     matches!(error, Error::Overloaded(_) | Error::Io(_) | Error::Corrupt { .. })
+}
+
+/// Fails unless a script that has no caller has completed.
+pub(super) fn check_status(answer: &Response) -> Result<()> {
+    if answer.is_completed() {
+        return Ok(());
+    }
+    let output =
+        String::from_utf8_lossy(answer.body.get(..OUTPUT_QUOTED_MAX).unwrap_or(&answer.body));
+    Err(Error::Script {
+        message: format!("the script ended with status {} {}", answer.status, output)
+            .trim_end()
+            .to_owned(),
+        traceback: None,
+    })
 }

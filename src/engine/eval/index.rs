@@ -9,10 +9,10 @@ use kvdb_core::kv::Transaction;
 use kvdb_core::kv::index::build;
 use kvdb_core::kv::migration::{Migration, MigrationState};
 
-use super::context::{Context, is_node_failure};
+use super::context::{Context, check_status, is_node_failure};
 use super::output::StepResult;
 use super::prepare::prepare_unattended;
-use super::script::{call_unattended, check_status};
+use super::script::call_unattended;
 use crate::script::ScriptCall;
 
 /// Takes one step of a build. A limit fails the build, because a retry would meet it again.
@@ -50,7 +50,7 @@ pub(super) fn migrate_key(
         Err(error) if is_node_failure(&error) => Err(error),
         Err(error) => {
             txn.discard();
-            super::queues::count_failure(cx, txn)?;
+            cx.count_failure(txn)?;
             before.fail(txn, &key, &error).map(|()| StepResult::Failed)
         }
     }

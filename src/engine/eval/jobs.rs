@@ -7,13 +7,13 @@ use kvdb_core::kv::Transaction;
 use kvdb_core::kv::jobs::{self, Response, State, Work, references, step};
 use kvdb_core::mutant::{self, Mutant};
 
-use super::context::{Context, is_node_failure};
+use super::context::{Context, check_status, is_node_failure};
 use super::diagnostics::failures::Caller;
 use super::diagnostics::logs::{LogKind, Logged};
 use super::job_step::{Action, Step};
 use super::output::StepResult;
 use super::prepare::prepare_unattended;
-use super::script::{call_unattended, check_status};
+use super::script::call_unattended;
 use crate::script::{CallKind, JobContext, PreparedCall, ScriptCall};
 
 pub(super) fn step(cx: &mut Context<'_>, txn: &mut Transaction, step: &Step) -> Result<StepResult> {
@@ -82,7 +82,7 @@ fn fire(
         Err(_) if mutant::is(Mutant::NoRollback) => Ok(StepResult::Failed),
         Err(error) => {
             txn.discard();
-            super::queues::count_failure(cx, txn)?;
+            cx.count_failure(txn)?;
             step::fail(txn, &step.id, due, &error.to_string()).map(|()| StepResult::Failed)
         }
     }

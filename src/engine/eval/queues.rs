@@ -1,11 +1,9 @@
 //! The end of a failed call that has taken jobs from work queues.
 
 use kvdb_core::error::{Error, LeaseConflict, Result};
-use kvdb_core::kv::coordination::failures;
-use kvdb_core::kv::{Response, Transaction};
+use kvdb_core::kv::Response;
 
-use super::context::{Context, is_node_failure};
-use super::script::check_status;
+use super::context::{check_status, is_node_failure};
 use crate::script::{Report, ScriptCall, WARNING_PREFIX};
 
 /// Decides if the end of a call counts against the jobs that it has taken from work queues.
@@ -67,15 +65,5 @@ pub(super) fn note_failed_takes(
         ));
     }
     (notes.failure, notes.counts_all) = (error.map(|error| error.to_string()), counts_all);
-    Ok(())
-}
-
-/// Applies that decision, once the call's writes are discarded.
-pub(super) fn count_failure(cx: &Context<'_>, txn: &mut Transaction) -> Result<()> {
-    if let Some(job) = failures::count_failure(txn)?
-        && cx.stats.job_failing_since(&**cx.view, cx.bucket).is_none_or(|known| job.since < known)
-    {
-        cx.stats.note_failing_job(cx.bucket, job.key);
-    }
     Ok(())
 }

@@ -13,9 +13,6 @@ use super::prepare::{check_caller, prepare};
 use super::{queues, retry, triggers};
 use crate::script::{Handoff, Observe, PreparedCall, Report, ScriptCall, Suspension};
 
-/// Maximum bytes of a script's output that its failure quotes.
-const OUTPUT_QUOTED_MAX: usize = 200;
-
 /// Runs a client's call.
 pub(super) fn call(
     cx: &mut Context<'_>,
@@ -138,19 +135,4 @@ fn finish(
     let run = Run { time: txn.now(), log: &report.log, failed, again, cost: report.cost, took };
     cx.stats.count(cx.bucket, call, &run);
     cx.stats.failures.note(&cx.stats.logs, call, caller, txn, result, report.refused_writes)
-}
-
-/// Fails unless a script that has no caller has completed.
-pub(super) fn check_status(answer: &Response) -> Result<()> {
-    if answer.is_completed() {
-        return Ok(());
-    }
-    let output =
-        String::from_utf8_lossy(answer.body.get(..OUTPUT_QUOTED_MAX).unwrap_or(&answer.body));
-    Err(Error::Script {
-        message: format!("the script ended with status {} {}", answer.status, output)
-            .trim_end()
-            .to_owned(),
-        traceback: None,
-    })
 }

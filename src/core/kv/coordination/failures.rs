@@ -5,9 +5,8 @@
 //! script works and the job is bad. A job that never has a witness delays no other.
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 
-use super::jobs::{Job, Jobs};
+use super::jobs::{Failing, Job, Jobs};
 use super::queue::{MOVED_MAX, fail};
 use crate::error::Result;
 use crate::kv::id::BucketId;
@@ -24,16 +23,6 @@ const CANDIDATES_MAX: usize = 16;
 const PROMPT_RETRIES_MAX: u64 = 100;
 const SECOND: u64 = 1000;
 const MINUTE: u64 = 60 * SECOND;
-
-/// The failures of a job that have used no attempt.
-#[derive(Clone, Default, Serialize, Deserialize)]
-pub(super) struct Failing {
-    pub(super) count: u64,
-    /// The time of the first.
-    since: u64,
-    witness: Option<String>,
-    is_bad: bool,
-}
 
 /// A job that has failed without using an attempt.
 pub struct FailingJob {

@@ -15,7 +15,6 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::call::{QUEUE, foreign_key, set_json, to_json};
-use super::failures::Failing;
 use crate::error::Result;
 use crate::kv::name::Key;
 use crate::kv::transaction::derived::queue_counts::{DIGITS, leading_number};
@@ -70,6 +69,16 @@ pub(super) struct Job {
     /// Its payload, unless that has its own key.
     #[serde(skip)]
     pub(super) payload: Option<Bytes>,
+}
+
+/// The failures of a job that have used no attempt. `failures.rs` explains the witness.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct Failing {
+    pub(super) count: u64,
+    /// The time of the first.
+    pub(super) since: u64,
+    pub(super) witness: Option<String>,
+    pub(super) is_bad: bool,
 }
 
 /// The cause of a dead letter, and the options with which it can be sent back.
