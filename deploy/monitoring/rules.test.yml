@@ -157,6 +157,7 @@ tests:
       - { series: 'kvdb_clock_skewed{job="kvdb", instance="b"}', values: "0x1497 1x40" }
       - { series: 'kvdb_data_damaged{job="kvdb", instance="a"}', values: "0x1600" }
       - { series: 'kvdb_data_damaged{job="kvdb", instance="c"}', values: "0x1495 1x40" }
+      - { series: 'kvdb_health_reason{job="kvdb", instance="a", kind="replicas_differ"}', values: "0x1495 1x40" }
       - { series: 'kvdb_build_info{job="kvdb-old", instance="a", version="0.1.0"}', values: "1x1600" }
       - { series: 'kvdb_build_info{job="kvdb-old", instance="b", version="0.2.0"}', values: "1x1600" }
       - { series: 'kvdb_build_info{job="kvdb", instance="a", version="0.1.0"}', values: "1x1600" }
@@ -169,6 +170,7 @@ tests:
           - { labels: '{alertname="KvdbElections", job="kvdb-stalls"}', value: 1 }
           - { labels: '{alertname="KvdbClockOff", job="kvdb", instance="a"}', value: 1 }
           - { labels: '{alertname="KvdbDataDamaged", job="kvdb", instance="c"}', value: 1 }
+          - { labels: '{alertname="KvdbReplicasDiffer", job="kvdb"}', value: 1 }
           - { labels: '{alertname="KvdbMixedVersions", job="kvdb-old"}', value: 1 }
 
   - name: disks that are full, nearly full and slow

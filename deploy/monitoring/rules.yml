@@ -175,8 +175,18 @@ groups:
         annotations:
           summary: "The data of {{ $labels.instance }} differs from that of the other members"
           description: >-
-            If only one node differs, it answers no reads any more, and nothing is lost: give it a new copy with
+            If `kvdb status` calls it quarantined, do not restart it: save its data first (docs/guides/recovery.md).
+            Otherwise, if only one node differs, it answers no reads, and nothing is lost: give it a new copy with
             `kvdb cluster renew`. Then look for the cause, such as a disk or a memory module that fails.
+
+      - alert: KvdbReplicasDiffer
+        expr: max by (job) (kvdb_health_reason{kind="replicas_differ"}) == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Members of {{ $labels.job }} serve different data"
+          description: >-
+            Run `kvdb cluster check`. It finds the node that differs from the majority, and stops its reads.
           docs: guides/recovery.md#data-corruption
 
       # One alert for each kind: all nodes may report the same cause, and `lost_entries` comes from the leader.
