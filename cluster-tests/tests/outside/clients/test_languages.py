@@ -101,6 +101,31 @@ def test_a_member_of_an_enum_is_sent_as_its_value(run):
     assert run("python", source) == ["['2.5', '2.5']"]
 
 
+def test_a_parameter_is_exact_or_rejected(run):
+    source = """
+        from types import MappingProxyType
+        client.request("PUT", f"/{bucket.name}/scripts/s", body="kvdb.print(kvdb.var.p)")
+        cycle = []
+        cycle.append(cycle)
+        for p in [(2**60, None, MappingProxyType({"a": True})), {1}, [{1}], cycle]:
+            try:
+                print(bucket.run("s", {"p": p}).text)
+            except kvdb.KvdbError as error:
+                print(error.code, error.message.split("`")[1])
+    """
+    expected = ['[1152921504606846976,null,{"a":true}]', *["invalid p"] * 3]
+    assert run("python", source) == expected
+    source = """
+        const cycle = [];
+        cycle.push(cycle);
+        for (const p of [[2 ** 60, , { a: true, b: undefined }], new Set([1]), [new Set([1])], cycle]) {
+          const named = (error) => `${error.code} ${error.message.split("`")[1]}`;
+          console.log(await bucket.run("s", { p }).then((response) => response.text(), named));
+        }
+    """
+    assert run("js", source) == expected
+
+
 def test_a_large_javascript_number_is_exact(run):
     source = """
         await bucket.incr("a", 2 ** 60);

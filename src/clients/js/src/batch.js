@@ -3,6 +3,7 @@ import { decodeField, parseWire, randomId, toBytes, toLatin1 } from "./encoding.
 import { Failure, KvdbError, rejection } from "./errors.js";
 import { decodeResult, decodeTransaction, encodeOperation, onlyReads } from "./operations.js";
 import { checkLine } from "./options.js";
+import { toFields } from "./params.js";
 import { shareEventLoop } from "./time.js";
 import { KvdbResponse } from "./values.js";
 
@@ -10,7 +11,7 @@ import { KvdbResponse } from "./values.js";
 /** @typedef {import("./encoding.js").Json} Json */
 /** @typedef {import("./operations.js").Operation} Operation */
 /** @typedef {import("./operations.js").Result} Result */
-/** @typedef {Record<string, string | number | bigint | boolean | undefined>} Params */
+/** @typedef {import("./params.js").Params} Params */
 /** @typedef {{run: string, params?: Params, body?: import("./encoding.js").Value}} Run */
 /** @typedef {(Operation | {txn: readonly Operation[]} | Run) & {idempotencyKey?: string}} BatchLine */
 
@@ -169,7 +170,7 @@ function encodeLine({ idempotencyKey, ...line }) {
 
 /** @param {Params} params */
 function encodeParams(params) {
-  const encoded = Object.entries(params).map(([name, value]) => {
+  const encoded = Object.entries(toFields(params)).map(([name, value]) => {
     if (typeof value === "object") throw new KvdbError("invalid", `send \`${name}\` as a string, or in \`body\``);
     return [name, value?.toString()];
   });

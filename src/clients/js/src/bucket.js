@@ -9,6 +9,7 @@ import { live } from "./live.js";
 import { decodeTransaction, encodeOperation, onlyReads } from "./operations.js";
 import { checkOperations, checkOptions, checkParams } from "./options.js";
 import { pages } from "./pages.js";
+import { readQuery, toFields } from "./params.js";
 import { decodeTokens, tokenForm, tokenPath } from "./tokens.js";
 import { Entry, decodeItem, decodePair, versionOf } from "./values.js";
 import { watch } from "./watch.js";
@@ -165,9 +166,10 @@ export class Bucket {
   /**
    * Calls a script. Whatever status it sets is a result, not an error.
    * With `check`, it throws `http_error` unless the call was applied.
+   * With `consistency` or `minRevision`, a read-only script runs on the node that is asked.
    * @param {string} name
-   * @param {import("./encoding.js").Query} [params] The script's `kvdb.var`.
-   * @param {WriteOptions & {body?: Value, headers?: Record<string, string>, check?: boolean}} [options]
+   * @param {import("./params.js").Params} [params] The script reads them with `kvdb.input`.
+   * @param {ReadOptions & WriteOptions & {body?: Value, headers?: Record<string, string>, check?: boolean}} [options]
    */
   async run(name, params = {}, options = {}) {
     checkOptions("run", options);
@@ -176,8 +178,9 @@ export class Bucket {
     const path = scriptPath(name);
     const reserved = body !== undefined && RESERVED.find((one) => Object.hasOwn(params, one));
     if (reserved) throw new KvdbError("invalid", `with a body, the parameter \`${reserved}\` is reserved: rename it`);
-    const form = { body: encodeQuery(params), headers: { ...headers, "content-type": FORM } };
-    const content = body === undefined ? form : { body, headers, query: params };
+    const [fields, query] = [toFields(params), readQuery(params, options)];
+    const form = { body: encodeQuery(fields), headers: { ...headers, "content-type": FORM }, query };
+    const content = body === undefined ? form : { body, headers, query: { ...fields, ...query } };
     const request = { ...content, method: "POST", idempotencyKey, signal };
     const response = await this.#call(path, request, { script: true }).complete((response) => response);
     const { status, applied } = response;
@@ -209,7 +212,7 @@ export class Bucket {
   /**
    * Follows a read-only script that calls `kvdb.live()`: yields its response, and again whenever that changes.
    * @param {string} name
-   * @param {import("./encoding.js").Query} [params] The script's `kvdb.var`.
+   * @param {import("./params.js").Params} [params] The script reads them with `kvdb.input`.
    * @param {import("./live.js").LiveOptions} [options]
    */
   live(name, params = {}, options = {}) {
@@ -217,7 +220,7 @@ export class Bucket {
     checkParams(params);
     const reserved = RESERVED.find((one) => Object.hasOwn(params, one));
     if (reserved) throw new KvdbError("invalid", `a live query reserves the parameter \`${reserved}\`: rename it`);
-    return live(this.#nodes, this.#request(scriptPath(name), { query: { ...params } }), options);
+    return live(this.#nodes, this.#request(scriptPath(name), { query: toFields(params) }), options);
   }
 
   /**

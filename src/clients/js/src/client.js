@@ -4,6 +4,7 @@ import { parseWire } from "./encoding.js";
 import { live } from "./live.js";
 import { Nodes } from "./nodes.js";
 import { checkOptions } from "./options.js";
+import { toFields } from "./params.js";
 
 /**
  * @typedef {object} Policy
@@ -65,10 +66,10 @@ export class Client {
   /**
    * Follows an app's route that calls `kvdb.live()`: yields its response, and again whenever that changes.
    * @param {string} path Percent-encoded, such as `/api/notes?tag=a` on a bound host or `/~BUCKET/api/notes`.
-   * @param {import("./live.js").LiveOptions & {query?: import("./encoding.js").Query, key?: string}} [options]
+   * @param {import("./live.js").LiveOptions & {query?: import("./params.js").Params, key?: string}} [options]
    */
   live(path, options = {}) {
     checkOptions("client.live", options);
-    return live(this.#nodes, { path, query: { ...options.query }, key: options.key }, options);
+    return live(this.#nodes, { path, query: toFields(options.query ?? {}), key: options.key }, options);
   }
 }

@@ -23,7 +23,7 @@ const OPTIONS = {
   list: RANGE,
   keys: RANGE,
   txn: WRITE,
-  run: ["body", "headers", "check", ...WRITE],
+  run: ["body", "headers", "check", "idempotencyKey", ...READ],
   batch: ["signal"],
   watch: ["prefix", "since", "snapshot", "idle", "signal"],
   createToken: ["prefix", "ttl", "signal"],
@@ -150,7 +150,7 @@ function checkNames(subject, fields, known) {
  * @param {unknown} value
  * @returns {value is Record<string, unknown>}
  */
-function isPlain(value) {
+export function isPlain(value) {
   if (typeof value !== "object" || value === null) return false;
   const prototype = Object.getPrototypeOf(value);
   return prototype === null || Object.getPrototypeOf(prototype) === null;

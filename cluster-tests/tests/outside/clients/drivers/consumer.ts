@@ -16,6 +16,15 @@ export const updates: AsyncIterable<LiveUpdate> = bucket.live("s", { n: 1 }, opt
 export const routed: AsyncIterable<LiveUpdate> = client.live("/api", { query: { n: 1 }, key: "" });
 export const applied: Applied = new KvdbError("code", "message").applied;
 
+interface Order {
+  lines: readonly { sku: string }[];
+  note: string | null;
+}
+declare const order: Order;
+await bucket.run("s", order, { consistency: "stale", minRevision: 1 });
+bucket.batch([{ run: "s", params: order }]);
+bucket.live("s", order);
+
 const read = await bucket.get("k");
 const [inTxn] = (await bucket.txn([{ get: "k" }])).results;
 if (read && inTxn) await bucket.txn([{ check: "k", version: read.version }, { check: "k", version: inTxn.version }]);

@@ -11,6 +11,7 @@ from ._batch import BatchLine, Progress, run_batch
 from ._call import Call, Request
 from ._effects import Emit, Flow, Stream, T
 from ._encoding import (
+    Params,
     Query,
     decode_item,
     decode_pair,
@@ -20,6 +21,7 @@ from ._encoding import (
     parse_wire,
     percent_encode,
     to_bytes,
+    to_fields,
     to_key_seconds,
     to_seconds,
     to_text,
@@ -215,26 +217,44 @@ def run(
     scope: Scope,
     /,
     name: str,
-    params: Query | None = None,
+    params: Params | None = None,
     *,
     body: Value | None = None,
     headers: Mapping[str, str] | None = None,
     idempotency_key: str | None = None,
     check: bool = False,
+    consistency: Consistency | None = None,
+    min_revision: int | None = None,
 ) -> Flow[Response]:
-    """Calls a script, with `params` as its `kvdb.var`. Whatever status it sets is a result, not an error.
+    """Calls a script, with `params` for its `kvdb.input`. Whatever status it sets is a result, not an error.
 
+    Lists, tuples and mappings are sent as JSON, and None is omitted.
     With `check`, it raises `http_error` unless the call was applied.
+    With `consistency` or `min_revision`, a read-only script runs on the node that is asked.
     """
-    path, params, headers = script_path(name), params or {}, headers or {}
+    path, fields, headers = script_path(name), to_fields(params or {}), headers or {}
+    query = read_query(fields, consistency, min_revision)
     if body is None:
-        body, params = encode_query(params), {}
+        body, fields = encode_query(fields), {}
         headers = {**headers, "content-type": "application/x-www-form-urlencoded"}
-    elif reserved := [one for one in RESERVED if one in params]:
+    elif reserved := [one for one in RESERVED if one in fields]:
         raise KvdbError("invalid", f"with a body, the parameter `{reserved[0]}` is reserved: rename it")
-    options = {"query": params, "headers": headers, "idempotency_key": idempotency_key, "script": True}
+    options = {"query": {**fields, **query}, "headers": headers, "idempotency_key": idempotency_key, "script": True}
     call = scope.call("POST", path, body=to_bytes(body), **options)
     return call.complete(check_applied if check else lambda response: response)
+
+
+def read_query(params: Params, consistency: Consistency | None, min_revision: int | None) -> Query:
+    """Returns the query that lets any node run a read-only script. It is empty without read options."""
+    if consistency is None and min_revision is None:
+        return {}
+    # A node would take any other consistency for a parameter of the script.
+    if consistency not in (None, "linearizable", "stale"):
+        raise KvdbError("invalid", '`consistency` is "linearizable" or "stale"')
+    query: Query = {"consistency": consistency or "linearizable", "min_revision": min_revision}
+    if reserved := [one for one in query if one in params]:
+        raise KvdbError("invalid", f"with read options, the parameter `{reserved[0]}` is reserved: rename it")
+    return query
 
 
 def check_applied(response: Response) -> Response:
@@ -274,7 +294,7 @@ def live(
     scope: Scope,
     /,
     name: str,
-    params: Query | None = None,
+    params: Params | None = None,
     *,
     headers: Mapping[str, str] | None = None,
     idle: float = 25,
@@ -285,13 +305,13 @@ def live(
 ) -> Stream[LiveUpdate]:
     """Follows a read-only script that calls `kvdb.live()`: yields its response, and again whenever that changes.
 
-    `params` are its `kvdb.var`. Reconnects after `idle` seconds of silence; nodes write every 10 s.
+    `params` are as in `run`. Reconnects after `idle` seconds of silence; nodes write every 10 s.
 
     `latest` skips an update if a newer one has arrived. `deadline` replaces the client's, and may be `math.inf`;
     statuses from 500 are then retried too. `on_state(state, error)` gets each change of the connection's state.
     `renew_key()` returns a new credential after a 401.
     """
-    query = dict(params or {})
+    query = to_fields(dict(params or {}))
     if reserved := [one for one in RESERVED if one in query]:
         raise KvdbError("invalid", f"a live query reserves the parameter `{reserved[0]}`: rename it")
     sent = scope.request("GET", script_path(name), query=query, headers=headers or {}, deadline=deadline)
@@ -303,7 +323,7 @@ def live_route(
     /,
     path: str,
     *,
-    query: Query | None = None,
+    query: Params | None = None,
     headers: Mapping[str, str] | None = None,
     key: str | None = None,
     idle: float = 25,
@@ -317,7 +337,7 @@ def live_route(
     `path` is percent-encoded, such as `/api/notes?tag=a` on a bound host or `/~BUCKET/api/notes`. Reconnects after
     `idle` seconds of silence; nodes write every 10 s. `Bucket.live` describes the other options.
     """
-    sent = Request("GET", path, key, dict(query or {}), headers or {}, deadline=deadline)
+    sent = Request("GET", path, key, to_fields(dict(query or {})), headers or {}, deadline=deadline)
     return run_live(scope.nodes, sent, idle, latest, on_state, renew_key)
 
 

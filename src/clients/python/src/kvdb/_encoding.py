@@ -13,6 +13,8 @@ from ._errors import Failure, KvdbError
 from ._values import Entry, Key, KeyTtl, Ttl, Value
 
 Query = Mapping[str, Value | None]
+# A narrower type would reject every `TypedDict`.
+Params = Mapping[str, object]
 Headers = Mapping[str, str | None]
 
 
@@ -62,6 +64,28 @@ def encode_query(query: Query) -> str:
     return "&".join(f"{percent_encode(name)}={percent_encode(v)}" for name, v in query.items() if v is not None)
 
 
+def to_fields(params: Params) -> Query:
+    """Returns the fields of a form that `kvdb.input` reads as these parameters."""
+    return {name: to_field(name, value) for name, value in params.items()}
+
+
+def to_field(name: str, value: object) -> Value | None:
+    if isinstance(value, bytes | bytearray | memoryview):
+        return bytes(value)
+    if value is None or isinstance(value, str | int | float):
+        return value
+    try:
+        return encode_json(value, allow_nan=False, default=mapping_to_dict).decode()
+    except (KvdbError, TypeError, ValueError, RecursionError) as error:
+        raise KvdbError("invalid", f"the parameter `{name}` cannot be sent as JSON: {error}") from None
+
+
+def mapping_to_dict(value: object) -> dict[object, object]:
+    if not isinstance(value, Mapping):
+        raise TypeError(f"convert its {type(value).__name__} to a list, dict, string or number")
+    return dict(value)
+
+
 def merge_headers(*layers: Headers) -> dict[str, str]:
     headers = {name.lower(): value.strip(" ") for layer in layers for name, value in layer.items() if value is not None}
     for name, value in headers.items():
@@ -70,9 +94,9 @@ def merge_headers(*layers: Headers) -> dict[str, str]:
     return headers
 
 
-def encode_json(value: object) -> bytes:
+def encode_json(value: object, **options: Any) -> bytes:
     """Spells a value as the JavaScript client does, so that either can retry the other's request."""
-    return to_bytes(json.dumps(value, ensure_ascii=False, separators=(",", ":")))
+    return to_bytes(json.dumps(value, ensure_ascii=False, separators=(",", ":"), **options))
 
 
 def encode_field(name: str, value: Value) -> dict[str, str]:

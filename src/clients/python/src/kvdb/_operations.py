@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
-from ._encoding import decode_entry, encode_field, parse_number, to_bytes, to_key_seconds, to_text
+from ._encoding import Params, decode_entry, encode_field, parse_number, to_bytes, to_fields, to_key_seconds, to_text
 from ._errors import KvdbError
 from ._values import ABSENT, Applied, Entry, Key, KeyTtl, Sentinel, Value
 
@@ -89,7 +89,7 @@ class Run(Line):
     """A script call in a batch. Results in a `Response`."""
 
     name: str
-    params: Mapping[str, str | int | float | None] | None = None
+    params: Params | None = None
     body: Value | None = None
 
 
@@ -139,10 +139,11 @@ def encode(line: Operation | Txn | Run) -> dict[str, Any]:
     return {name: item for name, item in fields.items() if item is not None or name == "version"}
 
 
-def encode_params(params: Mapping[str, str | int | float | None]) -> dict[str, str]:
-    if any(not isinstance(value, str | int | float | None) for value in params.values()):
-        raise KvdbError("invalid", "a parameter in a batch is a string or a number: send other data in `body`")
-    return {name: to_bytes(value).decode() for name, value in params.items() if value is not None}
+def encode_params(params: Params) -> dict[str, str]:
+    fields = to_fields(params)
+    if binary := [name for name, value in fields.items() if isinstance(value, bytes)]:
+        raise KvdbError("invalid", f"send `{binary[0]}` as a string, or in `body`")
+    return {name: to_bytes(value).decode() for name, value in fields.items() if value is not None}
 
 
 def decode_result(operation: Operation, result: dict[str, Any]) -> Result:
