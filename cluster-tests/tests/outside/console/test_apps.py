@@ -156,6 +156,31 @@ def test_private_scripts_are_shown_to_run_as_the_owner(page, console, app):
     expect(page.get_by_text("Private: runs as owner")).to_be_hidden()
 
 
+def test_triggers_and_token_names_are_shown(page, console, app, tmp_path):
+    def push(tokens):
+        trigger = 'audit = { prefix = "<b>`a`\\n", script = "work", on = ["set", "expire"] }'
+        config = f'main = "api"\n[callable]\nopen = {{ tokens = {tokens} }}\n[triggers]\n{trigger}'
+        (tmp_path / "app.toml").write_text(config)
+        app.push(tmp_path)
+
+    push(["checkout", "reports"])
+    callers, events = "only for the owner and tokens named checkout, reports", "on set, expire under <b>`a`\\n"
+    console.open(page, app.route("app"))
+    expect(field(page, "Configuration")).to_contain_text(f"open runs as owner, {callers}")
+    expect(field(page, "Configuration")).to_contain_text(f"audit runs work {events}")
+    link(field(page, "Configuration"), "work").click()
+    expect(page.get_by_text(f"Trigger audit runs this script {events}")).to_be_visible()
+
+    link(page, "open").click()
+    expect(page.get_by_text(f"It runs as owner, {callers}.")).to_be_visible()
+    expect(field(page, "Permissions")).to_be_hidden()
+    expect(page.get_by_text(re.compile("Private:|Trigger"))).to_be_hidden()
+    tab(page, "Versions").click()
+    expect(page.locator(".entry")).to_contain_text("runs as owner")
+    push([])
+    expect(page.get_by_text("It runs as owner, only for the owner.")).to_be_visible()
+
+
 def test_the_address_follows_the_live_members(page, console, app, http):
     status = http.get("/-/cluster").json()
     (own,) = status["members"]

@@ -1,5 +1,6 @@
 """The cluster's page, and the loss of the leader."""
 
+import re
 import time
 
 from harness import SECRET_KEY, Bucket, Console, button, expect_toast, field, poll_now, start_cluster
@@ -99,6 +100,7 @@ def test_the_state_is_the_verdict_of_the_server(page, console, http):
     for state, kind, label in [
         ("attention", "disk_low", "Needs attention"),
         ("degraded", "disk_full", "Degraded"),
+        ("degraded", "replicas_differ", "Degraded"),
         ("unavailable", "disks_full", "Disk full"),
         ("unavailable", "no_quorum", "No quorum"),
     ]:
@@ -110,6 +112,21 @@ def test_the_state_is_the_verdict_of_the_server(page, console, http):
     changes["health"] = None
     poll_now(page)
     expect(figure(page, "State")).to_have_text("Accepts writes")
+
+
+def test_a_quarantined_member_is_marked_and_avoided(page, console, http):
+    status = http.get("/-/cluster").json()
+    status["members"] += [status["members"][0] | {"id": n, "url": f"http://127.0.0.1:{n}"} for n in (2, 3)]
+    status["health"] |= {"state": "degraded", "reasons": [{"kind": "quarantined", "node": 1, "message": "save it"}]}
+    status |= {"node_id": 2, "leader": 2}
+    page.route("**/relay/-/cluster", lambda route: route.fulfill(json=status))
+    console.open(page, "/cluster")
+    expect(page.locator("[data-label=State]")).to_have_text(["quarantined", "alive", "alive"])
+    expect(field(page, "Operations")).to_contain_text(re.compile(r"transfer 3 --url '?http://127.0.0.1:2,"))
+    status |= {"node_id": 1, "leader": None, "no_quorum_reason": "use the other members"}
+    poll_now(page)
+    expect(figure(page, "State")).to_have_text("Node quarantined")
+    expect(page.get_by_role("alert")).to_have_text(["use the other members", "save it"])
 
 
 def test_long_tasks_show_their_progress(page, console, http):

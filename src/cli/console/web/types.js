@@ -41,8 +41,10 @@
  * @typedef {{token: number, value: string, client: string | null, expires_in: number}} Place
  * @typedef {{places: Place[], cursor?: string}} Line
  *
+ * @typedef {Mode & {tokens?: string[]}} Callable
+ * @typedef {{prefix: string, script: string, on: string[]}} Trigger
  * @typedef {{main?: string, fallback?: string, immutable?: string[], get_writes?: string[], origins?: string[],
- *   callable?: Record<string, Mode>, jobs?: Record<string, JobSpec>,
+ *   callable?: Record<string, Callable>, jobs?: Record<string, JobSpec>, triggers?: Record<string, Trigger>,
  *   endpoints?: Record<string, {url: string}>}} AppConfig
  * @typedef {{version: number, time: number, message: string, config: AppConfig, scripts: Record<string, unknown>,
  *   files: Record<string, {type: string, bytes: number}>}} App
@@ -54,7 +56,8 @@
  *   progress?: Progress[]}} Member
  * @typedef {{task: string, done_bytes: number, total_bytes: number | null, bytes_per_second: number,
  *   seconds_left: number | null}} Progress
- * @typedef {{state: string, failure_tolerance: number, reasons: {kind: string, message: string}[]}} Verdict
+ * @typedef {{state: string, failure_tolerance: number,
+ *   reasons: {kind: string, node?: number | null, message: string}[]}} Verdict
  * @typedef {{age_seconds: number, failure?: string, restorable_until?: number, verified_at?: number,
  *   verify_failure?: string}} Backup
  * @typedef {{cluster_id: string, node_id: number, leader: number | null, term: number, committed_index: number,

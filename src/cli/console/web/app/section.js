@@ -6,7 +6,7 @@ import { fromArray } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
 import { dateTime, shellWord, size } from "../lib/format.js";
 import { bucketLink } from "../router.js";
-import { modeInWords } from "../scripts/history.js";
+import { showCallable, showEvents } from "../scripts/declared.js";
 import { readApp } from "../scripts/store.js";
 import { copyable } from "../ui/controls.js";
 import { inform } from "../ui/dialog.js";
@@ -82,7 +82,13 @@ function configurationCard(bucket, { version, time, message, config }, address) 
         Origins: each(config.origins, code),
         Callable: each(Object.entries(config.callable ?? {}), ([name, mode]) => [
           code(name),
-          muted(` ${modeInWords(mode)}`),
+          muted(" ", showCallable(mode)),
+        ]),
+        Triggers: each(Object.entries(config.triggers ?? {}), ([name, trigger]) => [
+          code(name),
+          muted(" runs "),
+          script(trigger.script),
+          muted(" ", showEvents(trigger)),
         ]),
         "Repeating jobs": each(Object.entries(config.jobs ?? {}), ([name, job]) => [
           code(name),

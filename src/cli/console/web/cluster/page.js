@@ -8,7 +8,7 @@ import { badge, card, facts, muted, remark, table } from "../ui/layout.js";
 import { code, showMessage } from "../ui/text.js";
 import { charts } from "./charts.js";
 import { failedJobsCard } from "./failed-jobs.js";
-import { monitorCluster } from "./status.js";
+import { isQuarantined, monitorCluster } from "./status.js";
 import { isTls, liveUrls } from "./urls.js";
 
 /** @import { Backup, ClusterStatus, Member } from "../types.js" */
@@ -73,14 +73,20 @@ export function clusterPage(signal) {
       Term: number(term),
       "Committed entries": number(committed),
     });
-    showWarnings(warningsOf(status));
+    showWarnings(warningsOf(status, isQuarantined(status)));
     members.update(
-      status.members.map((member) => ({ ...member, role: member.id === leader ? "leader" : member.role })),
+      status.members.map((member) => ({
+        ...member,
+        role: member.id === leader ? "leader" : member.role,
+        quarantined: isQuarantined(status, member.id),
+      })),
     );
     showTasks(tasksOf(status.members));
     showFailed(status.failed_jobs ?? 0);
     showBackup(status.backup);
-    const successor = status.members.find(({ id, role, alive }) => id !== leader && role === "voter" && alive)?.id;
+    const successor = status.members.find(
+      ({ id, role, alive }) => id !== leader && role === "voter" && alive && !isQuarantined(status, id),
+    )?.id;
     showCommands({ successor, urls: liveUrls(status) });
   });
   const head = h("div", "page-head", h("div", "row", h("h1", {}, "Cluster"), identity));
@@ -100,9 +106,9 @@ const STATES = {
     ),
 };
 
-/** @param {ClusterStatus} status */
-const warningsOf = ({ no_quorum_reason: reason, warnings = {}, health }) => [
-  ...(reason ? [`The cluster accepts no writes: ${reason}`] : []),
+/** @param {ClusterStatus} status @param {boolean} quarantined True if the node that responded is quarantined. */
+const warningsOf = ({ no_quorum_reason: reason, warnings = {}, health }, quarantined) => [
+  ...(reason ? [quarantined ? reason : `The cluster accepts no writes: ${reason}`] : []),
   ...(health?.reasons.map(({ message }) => message).filter((message) => message !== reason) ?? Object.values(warnings)),
 ];
 
@@ -129,14 +135,13 @@ function memberTable() {
   const time = (/** @type {number | null | undefined} */ ms) =>
     typeof ms === "number" ? `${number(ms)} ms` : unknown();
   return table({
-    Node: (/** @type {Member} */ { id, url }) => [h("b", {}, id), " ", muted(code(url))],
+    Node: (/** @type {Member & {quarantined?: boolean}} */ { id, url }) => [h("b", {}, id), " ", muted(code(url))],
     Role: ({ role }) => badge(role, role === "leader" ? "accent" : ""),
-    State: ({ alive, silent_ms: silent }) =>
-      alive === false
-        ? badge(`silent${silent ? ` for ${duration(Math.round(silent / 1000))}` : ""}`, "danger")
-        : alive
-          ? badge("alive", "good")
-          : unknown(),
+    State: ({ alive, silent_ms: silent, quarantined }) => {
+      if (quarantined) return badge("quarantined", "danger");
+      if (alive !== false) return alive ? badge("alive", "good") : unknown();
+      return badge(`silent${silent ? ` for ${duration(Math.round(silent / 1000))}` : ""}`, "danger");
+    },
     Lag: ({ alive, lag_entries: lag }) =>
       lag === null || alive === false ? unknown() : `${number(lag)} ${lag === 1 ? "entry" : "entries"}`,
     "Round trip": ({ round_trip_ms: ms }) => time(ms),

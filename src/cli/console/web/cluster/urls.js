@@ -2,7 +2,7 @@
 
 import { session } from "../api.js";
 import { h, liveView } from "../lib/dom.js";
-import { monitorCluster } from "./status.js";
+import { isQuarantined, monitorCluster } from "./status.js";
 
 /** @import { Child } from "../lib/dom.js" */
 /** @import { ClusterStatus } from "../types.js" */
@@ -18,8 +18,11 @@ const portOf = (url) => URL.canParse(url) && (new URL(url).port || (isTls(url) ?
  * such as `localhost`, so the port decides; one with a port of its own is a proxy or a tunnel, and stays.
  * @param {ClusterStatus} status
  */
-export function liveUrls({ members, node_id: responder }) {
-  const live = members.filter(({ id, alive }) => alive || id === responder).map(({ url }) => url);
+export function liveUrls(status) {
+  const { members, node_id: responder } = status;
+  const live = members
+    .filter(({ id, alive }) => (alive || id === responder) && !isQuarantined(status, id))
+    .map(({ url }) => url);
   const downPorts = members.filter(({ url }) => !live.includes(url)).map(({ url }) => portOf(url));
   const own = session.urls.filter((url) => live.includes(url) || !downPorts.includes(portOf(url)));
   const advertised = live.filter((url) => portOf(url) && (isTls(url) || !session.urls.some(isTls)));

@@ -14,7 +14,7 @@ import { readVersion, scriptPath } from "./store.js";
 /** @import { Bucket } from "../api.js" */
 /** @import { Failure, Mode, ScriptInfo } from "../types.js" */
 /**
- * @typedef {{bucket: Bucket, name: string, source: string, version: number, isPrivate: boolean,
+ * @typedef {{bucket: Bucket, name: string, source: string, version: number, isAlwaysOwner: boolean,
  *   signal: AbortSignal}} Current
  */
 
@@ -34,7 +34,7 @@ export function versionsTab(current, onRollback) {
 function versionEntry(current, info, onRollback) {
   const { bucket, name, signal } = current;
   const { version } = info;
-  const mode = modeInWords(current.isPrivate ? { ...info, run_as: "owner" } : info);
+  const mode = modeInWords(current.isAlwaysOwner ? { ...info, run_as: "owner" } : info);
   const changes = () =>
     load(h("div", "stack tight"), signal, async () => [
       h("p", "hint", `From the current version ${current.version} to version ${version}:`),

@@ -1,7 +1,7 @@
 // One script: its editor and mode, beside dry runs, versions and failures.
 
 import { details, explain } from "../errors.js";
-import { fill, h } from "../lib/dom.js";
+import { fill, h, liveView } from "../lib/dom.js";
 import { editableText } from "../lib/editable.js";
 import { successive } from "../lib/tasks.js";
 import { bucketLink, guard, mayDiscard, navigate, show } from "../router.js";
@@ -12,6 +12,7 @@ import { Editor } from "../ui/editor.js";
 import { notice, toast } from "../ui/feedback.js";
 import { badge, remark } from "../ui/layout.js";
 import { code, showMessage } from "../ui/text.js";
+import { declarationNotice, declarationsOf } from "./declared.js";
 import { dryRunTab } from "./dry-run.js";
 import { failuresTab, versionsTab } from "./history.js";
 import { isPrivate, readApp, readScript, scriptPath, uploadScript } from "./store.js";
@@ -52,6 +53,8 @@ export class ScriptPanel {
   #runsAsOwner = h("span", { class: "hint", title: PRIVATE_HINT }, "Private: runs as owner");
   #readonly = checkbox("Read-only");
   #editor = new Editor("Source", "lua", "");
+  #declared = h("div", "slot");
+  #showDeclared = liveView(this.#declared, declarationNotice);
   #changed = h("div", "slot");
   #errors = h("div", "slot");
   #inspector = h("div", { class: "scroll pad", tabindex: 0 });
@@ -95,7 +98,7 @@ export class ScriptPanel {
       h(
         "div",
         "workbench",
-        h("div", "column gutters", this.#changed, this.#errors, this.#editor.element),
+        h("div", "column gutters", this.#declared, this.#changed, this.#errors, this.#editor.element),
         h("div", "inspector", this.#tabs.element, this.#inspector),
       ),
     );
@@ -112,10 +115,14 @@ export class ScriptPanel {
 
   /** Follows what the bucket has now, unless there are edits. @param {ScriptInfo | undefined} current */
   async observe(current) {
-    if (!this.name || this.element.ariaBusy || (current && isSame(current, this.#saved))) return;
+    const isUnchanged = current && isSame(current, this.#saved);
+    // A push can withdraw a token name or a trigger without changing the script.
+    if (!this.name || this.element.ariaBusy || (isUnchanged && !this.#declared.hasChildNodes())) return;
     const version = this.version;
     // The change may be a push.
     this.#app = await readApp(this.#bucket);
+    this.#showCallers();
+    if (isUnchanged) return;
     const script = current && !this.#isDirty() && (await readScript(this.#bucket, this.name));
     if (version !== this.version) return;
     if (script && !this.#isDirty()) return this.#adopt(script);
@@ -138,6 +145,10 @@ export class ScriptPanel {
 
   get #isPrivate() {
     return isPrivate(this.#app, this.name);
+  }
+
+  get #isAlwaysOwner() {
+    return this.#isPrivate || Boolean(declarationsOf(this.#app, this.name).callable?.tokens);
   }
 
   get #source() {
@@ -167,13 +178,18 @@ export class ScriptPanel {
   #rebase(saved) {
     this.#saved = saved;
     this.#unsaved.hidden = !this.#isDirty();
-    this.#runAs.hidden = this.#isPrivate;
-    this.#runsAsOwner.hidden = !this.#isPrivate;
+    this.#showCallers();
     const remove = iconButton("Delete script", "trash", () => this.#delete());
     const labels = [badge(`Version ${saved.version}`), this.#isPushed && badge("Pushed", "accent")];
     fill(this.#title, this.name ? [h("h2", "fit", this.name), labels, remove] : this.#nameInput, this.#unsaved);
     fill(this.#changed);
     if (this.#tab && this.#tab !== "Dry run") this.#showTab(this.#tab);
+  }
+
+  #showCallers() {
+    this.#runAs.hidden = this.#isAlwaysOwner;
+    this.#runsAsOwner.hidden = !this.#isPrivate;
+    this.#showDeclared(declarationsOf(this.#app, this.name));
   }
 
   async #reload() {
@@ -184,8 +200,8 @@ export class ScriptPanel {
   /** @param {string} tab */
   #showTab(tab) {
     this.#tab = tab;
-    const signal = this.#nextTabSignal();
-    const script = { bucket: this.#bucket, name: this.name, ...this.#saved, isPrivate: this.#isPrivate, signal };
+    const [signal, isAlwaysOwner] = [this.#nextTabSignal(), this.#isAlwaysOwner];
+    const script = { bucket: this.#bucket, name: this.name, ...this.#saved, isAlwaysOwner, signal };
     if (tab === "Dry run") fill(this.#inspector, this.#dryRun.element);
     else if (!this.name) fill(this.#inspector, remark("Save the script first."));
     else if (tab === "Failures") fill(this.#inspector, failuresTab(script));
