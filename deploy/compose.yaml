@@ -17,6 +17,8 @@ x-environment: &environment
   KVDB_ADMIN_KEY: ${KVDB_ADMIN_KEY:?choose one, see the first lines of this file}
   KVDB_JOIN: node1:7401,node2:7401,node3:7401
   KVDB_DRAIN_SECONDS: "1"
+  # A redirect would name localhost, which another container cannot reach.
+  KVDB_SCRIPT_ROUTING: forward
 
 services:
   node1:

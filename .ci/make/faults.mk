@@ -112,6 +112,12 @@ mutants-operations:
 	@KVDB_RELEASED=$(KVDB_RELEASES)/kvdb-0.2 $(OPERATIONS) --find released
 	@KVDB_BIN=$(MUTANTS_BIN) $(OPERATIONS) --find mutants
 
+.PHONY: simulate
+simulate: C := replica
+simulate: setup setup-nextest ## Simulate replicas under faults with fresh seeds, 3 minutes; MINUTES=n, SEED=n replays one, MUTANT=name
+	@SIMULATION_SEED=$(SEED) SIMULATION_MINUTES=$(MINUTES) SIMULATION_MUTANT=$(MUTANT) \
+		.ci/nextest.sh $(ONE_CRATE) --cargo-profile $(PROFILE) --lib --profile fuzz --no-capture simulation::fresh_seeds
+
 .PHONY: fuzz
 fuzz: setup setup-nextest ## Test generated requests, scripts and bytes under AddressSanitizer, 5 minutes; MINUTES=n CASES=n SEED=n T=memory
 	@.ci/fuzz.sh $(or $(MINUTES),5) $(or $(CASES),500) $(or $(T),fuzz) $(SEED)

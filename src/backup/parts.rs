@@ -20,6 +20,8 @@ pub const FORMAT: u32 = 1;
 pub(super) const FORMAT_ENCRYPTED: u32 = 2;
 /// A command stamped more than this many milliseconds after it was copied has the time of a bucket that is ahead.
 pub(super) const AHEAD_MS: u64 = 5000;
+/// If times contradict each other by more milliseconds than this, a clock was wrong.
+pub(super) const CLOCK_ERROR_MS: u64 = 60_000;
 /// Bytes of rows in a part before they are packed; the last row may exceed it.
 pub const ROWS_BYTES: usize = 4 << 20;
 /// zstd's level: the fastest. Others take far more time for a few per cent.

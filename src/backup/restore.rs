@@ -21,7 +21,7 @@ use kvdb_replica::storage::{DataDir, Pace, PacedView, State, Tuning};
 use super::catalog::{ADD_FIRST, Base, Corruption, Range, Read, ReadError, blame};
 use super::cut::Cut;
 use super::export::export;
-use super::parts::{AHEAD_MS, Entries, ROWS_BYTES};
+use super::parts::{AHEAD_MS, CLOCK_ERROR_MS, Entries, ROWS_BYTES};
 use super::revision::Sought;
 use super::store::Store;
 use super::timeline::{Timeline, describe_gap};
@@ -39,8 +39,6 @@ pub struct Restored {
     pub end: u64,
     /// The first command that was left out.
     pub left_out: Option<Moment>,
-    /// True if that command's bucket was ahead of the clock, so that it may have come before the requested time.
-    pub is_inexact: bool,
     /// The point, in milliseconds since 1970.
     pub time: u64,
     /// The number of buckets.
@@ -138,8 +136,9 @@ async fn attempt(
         progress(&run.progress());
     };
     load(from, base, &state, count).await?;
+    let (mut bounds, horizon) = (upper_bounds(timeline, &ranges), timeline.horizon());
     let (mut replay, mut log) = (Replay::new(&state)?, base.read_log(from, ranges));
-    let mut is_ahead = false;
+    let mut is_inexact = false;
     while cut.left_out.is_none()
         && let Some((range, Entries { mut entries, copied_at, .. })) = log.try_next().await?
     {
@@ -149,11 +148,30 @@ async fn attempt(
                 entry.log_id.index <= last || matches!(entry.body, Body::Command(_))
             });
         }
+        let bound = bounds.pop().unwrap_or(u64::MAX);
         replay.apply(&entries, |index, command: &Command, meta: &BucketMeta| {
-            is_ahead = command.now > copied_at + AHEAD_MS;
-            cut.takes(Moment { index, time: command.now.min(copied_at) }, command, meta)
+            let time = command.now.min(copied_at);
+            // Of a command with an impossible time, only the latest possible one is known.
+            let is_wrong = time > horizon
+                || copied_at + CLOCK_ERROR_MS < cut.time.max(base.manifest.time).min(horizon);
+            is_inexact = is_wrong
+                || command.now > copied_at + AHEAD_MS
+                || time.saturating_sub(CLOCK_ERROR_MS) > bound;
+            cut.takes(
+                Moment { index, time: if is_wrong { bound.min(horizon) } else { time } },
+                command,
+                meta,
+            )
         })?;
         count(range.bytes);
+    }
+    if let (true, Until::Time(_), Some(Moment { index, .. })) = (is_inexact, until, cut.left_out) {
+        return Err(Error::invalid(format!(
+            "entry {index} was written by a wrong clock, or in a bucket that was ahead of the clock, so it may precede the requested \
+             time: use --revision, or --index {} for the state before it",
+            index - 1
+        ))
+        .into());
     }
     if cut.left_out.is_none() {
         check_reach(timeline, base, next, until, &cut)?;
@@ -171,13 +189,24 @@ async fn attempt(
         timeline: timeline.number,
         end: timeline.last.index,
         left_out: cut.left_out,
-        is_inexact: is_ahead && cut.left_out.is_some() && matches!(until, Until::Time(_)),
         time: if let Until::Time(time) = until { time } else { last.time },
         buckets: buckets.len().saturating_sub(1),
         keys: buckets.iter().map(|(_, meta)| meta.counts.keys).sum(),
         ended,
         digest: store::digest(&buckets)?,
     })
+}
+
+/// For each range from the last to the first, the earliest time that the backup has after it.
+fn upper_bounds(timeline: &Timeline, ranges: &[Range]) -> Vec<u64> {
+    let mut earliest = u64::MAX;
+    let bound = |range: &Range| {
+        let checked = timeline.checked.filter(|checked| checked.end.index >= range.end.index);
+        let bound = checked.map_or(earliest, |checked| earliest.min(checked.time));
+        earliest = if range.until > 0 { bound.min(range.until) } else { bound };
+        bound
+    };
+    ranges.iter().rev().map(bound).collect()
 }
 
 fn verify(view: &dyn View, progress: &dyn Fn(&Progress)) -> Result<()> {

@@ -9,7 +9,7 @@ use kvdb_core::mutant::{self, Mutant};
 use serde::{Deserialize, Serialize};
 
 use super::catalog::{Base, Corruption, Range, Read, ReadError, blame, corrupt};
-use super::parts::{Manifest, Origin, Position, is_sealed, seal};
+use super::parts::{CLOCK_ERROR_MS, Manifest, Origin, Position, is_sealed, seal};
 use super::store::Store;
 use super::until::Moment;
 
@@ -280,7 +280,16 @@ impl Timeline {
         let checked = self.checked.filter(|checked| checked.end.index <= index);
         let quiet = checked.map(|checked| checked.time.saturating_sub(IN_FLIGHT_MS));
         let times = self.log_of(base).into_iter().map(|range| range.until).chain(quiet);
-        Moment { index, time: times.fold(base.manifest.time, u64::max) }
+        let horizon = self.horizon();
+        Moment {
+            index,
+            time: times.filter(|time| *time <= horizon).fold(base.manifest.time, u64::max),
+        }
+    }
+
+    /// Later times have not come yet, by this machine's clock or the cluster's. So a clock that was ahead has written them.
+    pub(super) fn horizon(&self) -> u64 {
+        wall_ms().max(self.checked.map_or(0, |checked| checked.time)) + CLOCK_ERROR_MS
     }
 
     /// Returns true if the log leads from one base to another without a gap.

@@ -26,7 +26,7 @@ macro_rules! mutants {
         }
 
         /// All mutants, each with its name.
-        #[cfg(any(feature = "mutants", test))]
+        #[cfg(any(feature = "mutants", test, feature = "testing"))]
         const ALL: &[(&str, Mutant)] = &[$( ($name, Mutant::$arm), )+];
     };
 }
@@ -61,6 +61,16 @@ mutants! {
     /// Log entries are reported as synced when they are only written; a vote or a purge syncs them now and
     /// then. Found by set or append, power cut of all, durability.
     AckBeforeFsync = "ack-before-fsync",
+    /// A vote is sent before it is synced. This and the next two are found by the simulation of the replica.
+    VoteUnsynced = "vote-unsynced",
+    /// After a split vote, the candidates wait for the election timeout.
+    SplitVoteWaits = "split-vote-waits",
+    /// Only the end of a stream makes a follower check whether its leader's process has ended.
+    SilenceUnchecked = "silence-unchecked",
+    /// A node follows a leader that lacks its applied entries. Found by the fault `rollback`.
+    DivergenceIgnored = "divergence-ignored",
+    /// The cluster calls itself healthy whatever happens. Found by any long outage, health.
+    AlwaysHealthy = "always-healthy",
     /// The writes of a script that failed are kept. Found by half, no fault, half or certificate.
     NoRollback = "no-rollback",
     /// A trigger does not see the expiry of a key that is overwritten before its sweep. Found by triggers, no fault, triggers.
@@ -275,8 +285,9 @@ fn chosen() -> Option<(&'static str, Mutant)> {
     })
 }
 
-#[cfg(any(feature = "mutants", test))]
-fn named(name: &str) -> Option<(&'static str, Mutant)> {
+/// Finds a mutant by its name.
+#[cfg(any(feature = "mutants", test, feature = "testing"))]
+pub fn named(name: &str) -> Option<(&'static str, Mutant)> {
     ALL.iter().copied().find(|(known, _)| *known == name)
 }
 

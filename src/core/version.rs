@@ -14,6 +14,7 @@
 //! | 5 | 0.5 | the cached paths of apps; the rules of indexes; a migration without keys keeps the earlier record; moves and in-place restores |
 //! | 6 | 0.6 | strict buckets; counts of work queues, small jobs in one key, and callers' job IDs; the destinations of forgotten buckets |
 //! | 7 | 0.7 | triggers, and postponed expiries; the last revisions of deleted buckets |
+//! | 8 | 0.8 | scripts for named tokens; resetting a bucket's time; the record of the changes of term |
 //!
 //! # How to change a message or a row
 //!
@@ -30,7 +31,13 @@
 use crate::error::{Error, Result};
 
 /// The newest version that this binary knows.
-pub const VERSION: u32 = 7;
+pub const VERSION: u32 = 8;
+/// The version that adds scripts for named tokens.
+pub const SCRIPT_TOKENS: u32 = 8;
+/// The version in which a bucket's time can be reset.
+pub const TIME_RESETS: u32 = 8;
+/// The version in which the state records where the last terms began.
+pub const TERM_CHANGES: u32 = 8;
 /// The version that adds triggers.
 pub const TRIGGERS: u32 = 7;
 /// The version in which a deleted bucket's revision raises only the next bucket of its name.

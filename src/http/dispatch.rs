@@ -12,7 +12,7 @@ use kvdb_node::config::CreateBuckets;
 use kvdb_node::group::Leader;
 
 use super::endpoints::model::{Endpoint, Needs, Runs};
-use super::handlers::{batch, buckets, live, script_call};
+use super::handlers::{backup, batch, buckets, live, script_call};
 use super::leader::forward::forward;
 use super::leader::redirect::{redeem_ticket, redirect};
 use super::leader::route::{LeaderRetry, may_redirect, may_run_anywhere};
@@ -120,6 +120,12 @@ async fn attempt(
     let is_healthy = || server.node.group().corruption().is_none();
     match endpoint.runs {
         Runs::Probe | Runs::Node => return run_here(server, head, body, endpoint).await,
+        Runs::Replica
+            if server.node.group().quarantine().is_some()
+                && backup::is_rescue(head, endpoint.id) =>
+        {
+            return run_here(server, head, body, endpoint).await;
+        }
         Runs::Replica => {
             check_data(server)?;
             let response = run_here(server, head, body, endpoint).await?;

@@ -553,6 +553,11 @@ pub fn certificate_ends() -> Option<u64> {
     CERTIFICATES.read().values().min().copied()
 }
 
+/// The same for the certificate that the other members check.
+pub fn peer_certificate_ends() -> Option<u64> {
+    CERTIFICATES.read().get("peers").copied()
+}
+
 /// Records the time at which the certificate of a port ends.
 pub fn observe_certificate(port: &'static str, ends: u64) {
     CERTIFICATES.write().insert(port, ends);

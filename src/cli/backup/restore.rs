@@ -174,11 +174,6 @@ impl Restore {
         if has_several {
             note(&format!("using timeline {}", restored.timeline));
         }
-        if restored.is_inexact {
-            note(
-                "warning: the next write's bucket was ahead of the clock, so it may precede the requested time: --index and --revision are exact",
-            );
-        }
         Ok((restored, cluster))
     }
 

@@ -31,8 +31,9 @@ const GROUP_KEYS: usize = 1000;
 const GROUP_BYTES: usize = 1 << 20;
 
 /// Writes a bucket to standard output. Fails unless the response is a complete export.
-pub(crate) async fn export(client: &Client, bucket: &str) -> Result<()> {
-    let (mut response, progress, mut bytes) = (client.export(bucket).await?, StatusLine::new(), 0);
+pub(crate) async fn export(client: &Client, bucket: &str, is_quarantined: bool) -> Result<()> {
+    let (mut response, progress, mut bytes) =
+        (client.export(bucket, is_quarantined).await?, StatusLine::new(), 0);
     let no_export = || {
         CliError::Other(
             "the response is no export: check --url, and upgrade the node if it runs 0.1"
@@ -99,7 +100,9 @@ impl<'l> Set<'l> {
 
 fn note_omissions(expired: u64, policy: &PolicyLine) {
     if expired > 0 {
-        note(&format!("{expired} more keys have expired since the export"));
+        note(&format!(
+            "{expired} more keys have expired since the export, and no trigger has run for them"
+        ));
     }
     if !policy.secrets.is_empty() {
         let names = policy.secrets.join(", ");

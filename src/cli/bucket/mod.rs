@@ -94,6 +94,9 @@ Examples:
 
 The keys of the policy and the tokens are left out.")]
     Export {
+        /// Export the data of the quarantined node at --url, which may differ from the cluster's.
+        #[arg(long)]
+        quarantined: bool,
         /// Name of the bucket.
         bucket: String,
     },
@@ -243,7 +246,9 @@ impl Bucket {
                 Ok(())
             }
             Bucket::Rotate(rotate) => rotate.run(client).await,
-            Bucket::Export { bucket } => export::export(client, &bucket).await,
+            Bucket::Export { bucket, quarantined } => {
+                export::export(client, &bucket, quarantined).await
+            }
             Bucket::Import { bucket, file, policy, open } => {
                 policy.check_keys()?;
                 let lines = read_lines(&file)?;

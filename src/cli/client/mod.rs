@@ -21,6 +21,7 @@ use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use kvdb_client::internal::transport::{FOREIGN, Request, Transport, text};
+use kvdb_core::api::maintenance::{Compact, Compaction, TimeResets};
 use kvdb_core::api::usage::Usage;
 use kvdb_core::api::{
     AddMember, Applied, BucketCreated, BucketInfo, Deleted, NewBucket, NewToken, PolicyChange,
@@ -167,8 +168,12 @@ impl Client {
     }
 
     /// Exports a bucket, as lines of JSON that lose nothing.
-    pub async fn export(&self, bucket: &str) -> Result<Chunks> {
-        let path = format!("{}?export", paths::keys(bucket));
+    pub async fn export(&self, bucket: &str, is_quarantined: bool) -> Result<Chunks> {
+        let path = format!(
+            "{}?export{}",
+            paths::keys(bucket),
+            if is_quarantined { "&quarantined" } else { "" }
+        );
         let agent = concat!("kvdb/", env!("CARGO_PKG_VERSION"));
         let request = self.request(Method::GET, &path).header(http::header::USER_AGENT, agent)?;
         self.transport.open(request).await.map(Chunks)
@@ -495,6 +500,16 @@ impl Client {
     /// Begins a check of the data on all members.
     pub async fn check_data(&self) -> Result<Status> {
         self.transport.read_json(self.admin(Method::POST, paths::CHECK)).await
+    }
+
+    /// Has all members begin to erase deleted values.
+    pub async fn compact(&self, options: Compact) -> Result<Compaction> {
+        self.transport.read_json(self.admin(Method::POST, paths::COMPACT).json(&options)?).await
+    }
+
+    /// Returns some of the buckets whose time is ahead to the present.
+    pub async fn reset_times(&self) -> Result<TimeResets> {
+        self.transport.read_json(self.admin(Method::POST, paths::RESET_TIME)).await
     }
 
     /// Has the server get a new copy of the data from the leader.

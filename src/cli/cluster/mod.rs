@@ -1,6 +1,7 @@
 //! `kvdb status` and `kvdb cluster …`: the members, and who leads.
 
 pub(super) mod cert;
+mod maintenance;
 mod scrub;
 
 use std::io::IsTerminal;
@@ -83,6 +84,22 @@ pub(super) enum Cluster {
     /// Make the node that --url names take a snapshot and purge its log.
     #[command(after_help = "Examples:\n  kvdb cluster snapshot --url 10.0.0.2:7400")]
     Snapshot,
+    /// Erase deleted, overwritten and expired values from the files of all members, and free their space.
+    ///
+    /// The cluster keeps serving while each member rewrites all its data and purges its log. Watches cannot resume from before
+    /// that. Exits with 0 only if every member has finished. Backups keep the old values until they are pruned.
+    #[command(after_help = "Examples:\n  kvdb cluster compact")]
+    Compact {
+        /// Do not wait until the backup has copied the log. The backup then has a gap.
+        #[arg(long)]
+        ignore_backup: bool,
+    },
+    /// Return the buckets that were written by a clock in the future to the present.
+    ///
+    /// Correct the clocks first. Expired keys stay deleted. Due, leased and repeating jobs continue from now on. Other deadlines
+    /// keep their dates, even if the wrong time has set them.
+    #[command(after_help = "Examples:\n  kvdb cluster reset-time")]
+    ResetTime,
     /// Create, list and revoke tokens that may do a part of the admin key's work.
     #[command(subcommand)]
     Token(ClusterToken),
@@ -111,6 +128,10 @@ impl Cluster {
                 status
             }
             Cluster::Snapshot => client.snapshot().await?,
+            Cluster::Compact { ignore_backup } => {
+                return maintenance::compact(client, ignore_backup).await;
+            }
+            Cluster::ResetTime => return maintenance::reset_time(client).await,
             Cluster::Check => return scrub::check(client).await,
             Cluster::Renew => return scrub::resync(client).await,
             Cluster::Version { raise, json } => {

@@ -18,10 +18,20 @@ const BEGIN_TIME: Duration = Duration::from_secs(8);
 /// Has all members check their data, and shows the results.
 pub(crate) async fn check(client: &Client) -> Result<(), CliError> {
     let before = client.status().await?;
+    if let Some(reason) = before
+        .health
+        .iter()
+        .flat_map(|health| &health.reasons)
+        .find(|own| own.kind == "quarantined")
+    {
+        return Err(CliError::Other(reason.message.clone()));
+    }
     let before: BTreeMap<u64, Option<u64>> =
         before.members.iter().map(|member| (member.id, member.checked_index)).collect();
-    let is_silent =
-        |member: &MemberStatus| member.checked_index <= before.get(&member.id).copied().flatten();
+    let is_silent = |member: &MemberStatus| {
+        member.alive == Some(false) && member.data == Some(DataState::Checking)
+            || member.checked_index <= before.get(&member.id).copied().flatten()
+    };
     client.check_data().await?;
     let (began, line) = (Instant::now(), StatusLine::alone());
     let status = loop {
@@ -47,7 +57,7 @@ pub(crate) async fn check(client: &Client) -> Result<(), CliError> {
         None => match status.members.iter().find(|member| is_silent(member)) {
             None => Ok(()),
             Some(MemberStatus { id, .. }) => Err(CliError::Other(format!(
-                "node {id} did not respond: start or upgrade it, and check again"
+                "node {id} did not respond: start or upgrade it, or read in its log why it cannot check its data"
             ))),
         },
         Some(MemberStatus { id, url, data: Some(DataState::Damaged), .. }) => {

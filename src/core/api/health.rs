@@ -55,11 +55,13 @@ pub enum WarningKind {
     TriggerFails,
     /// The cluster is new to its backup store, which has the backup of another.
     EarlierBackup,
+    /// The wall clock has stepped so far that the node does not follow it yet.
+    ClockStep,
 }
 
 impl WarningKind {
     /// All kinds.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::LostEntries,
         Self::OtherCluster,
         Self::TimeAhead,
@@ -71,6 +73,7 @@ impl WarningKind {
         Self::Forwarding,
         Self::TriggerFails,
         Self::EarlierBackup,
+        Self::ClockStep,
     ];
 
     /// Its name in the status and in metrics.
@@ -87,6 +90,7 @@ impl WarningKind {
             Self::Forwarding => "forwarding",
             Self::TriggerFails => "trigger_fails",
             Self::EarlierBackup => "earlier_backup",
+            Self::ClockStep => "clock_step",
         }
     }
 }

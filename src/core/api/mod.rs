@@ -23,6 +23,7 @@ pub mod health;
 pub mod indexes;
 pub mod jobs;
 pub mod logs;
+pub mod maintenance;
 pub mod moves;
 pub mod parameters;
 pub mod paths;

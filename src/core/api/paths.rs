@@ -38,6 +38,10 @@ pub const OPENAPI: &str = "/-/openapi.json";
 pub const VERSION: &str = "/-/cluster/version";
 /// Begins a check of the data on all members.
 pub const CHECK: &str = "/-/cluster/check";
+/// Erases deleted values from the files of all members.
+pub const COMPACT: &str = "/-/cluster/compact";
+/// Returns the buckets whose time is ahead to the present.
+pub const RESET_TIME: &str = "/-/cluster/reset-time";
 /// Copies a node's state for a backup.
 pub const BACKUP_STATE: &str = "/-/backup/state";
 /// Copies a node's log for a backup.

@@ -76,6 +76,9 @@ pub struct MemberStatus {
     /// The long tasks that it is running.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub progress: Vec<Progress>,
+    /// Its last `kvdb cluster compact` since it started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub compaction: Option<super::maintenance::Compaction>,
 }
 
 /// The state of a member's copy of the data.

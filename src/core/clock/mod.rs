@@ -13,7 +13,7 @@
 //!   nothing, and hands leadership to a voter whose clock is good.
 //! - **A step is followed if a majority of the voters' wall clocks agrees with it**, or if there is no other voter.
 //!   So a clock that was set right counts as good again, all clocks may be set together, and a machine that was
-//!   suspended catches up. Only in this case does time go back.
+//!   suspended catches up. Only in this case does time go back. A step of more than a week must first last for an hour.
 //! - If the clocks of no majority are known, a clock counts as good. A new leader first waits a moment for them.
 //!
 //! Clocks are compared as their distances from this process's monotonic clock: a distance stays the same until

@@ -36,11 +36,14 @@ pub fn apply(store: &mut impl Store, term: u64, index: u64, command: &Command) -
         return Ok(Outcome::Conflict);
     }
     meta.head = command.id;
-    meta.now = meta.now.max(command.now);
+    let resets = matches!(command.effect, Effect::ResetTime(_));
+    meta.now = if resets { command.now } else { meta.now.max(command.now) };
     meta.revision += 1;
     let mut revision = meta.revision;
     match &command.effect {
-        Effect::Write(writes) | Effect::Sweep(writes) => match &command.replaced {
+        Effect::Write(writes) | Effect::Sweep(writes) | Effect::ResetTime(writes) => match &command
+            .replaced
+        {
             Some(replaced) => write_known_rows(store, command.bucket, &mut meta, writes, replaced),
             None => write_rows(store, command.bucket, &mut meta, writes)?,
         },

@@ -19,7 +19,7 @@ pub struct Command {
     pub prev: CommandId,
     /// Its own identity, which becomes the bucket's head.
     pub id: CommandId,
-    /// The time at which execution started, in milliseconds since 1970; within a bucket it never goes back.
+    /// The time at which execution started, in milliseconds since 1970; only [`Effect::ResetTime`] takes it back.
     pub now: u64,
     /// The seed of the script's random numbers. With it and `now`, the execution can be repeated exactly.
     pub seed: u64,
@@ -114,6 +114,8 @@ pub enum Effect {
         /// Its first placement.
         placement: Box<Placement>,
     },
+    /// Does the same as [`Effect::Write`], and sets the bucket's time back to the command's. Since cluster version 8.
+    ResetTime(Vec<Write>),
 }
 
 /// The change of a bucket's placement, and of the rows that change with it.
@@ -133,7 +135,7 @@ impl Effect {
     /// The rows that a transaction has written in the command's own bucket.
     pub fn writes(&self) -> &[Write] {
         match self {
-            Effect::Write(writes) | Effect::Sweep(writes) => writes,
+            Effect::Write(writes) | Effect::Sweep(writes) | Effect::ResetTime(writes) => writes,
             Effect::CreateBucket { .. }
             | Effect::DeleteBucket { .. }
             | Effect::Place(_)

@@ -31,7 +31,7 @@ pub struct BucketMeta {
     /// The number of the bucket's newest state: the log index of its creation, plus one for each command
     /// since.
     pub revision: u64,
-    /// The bucket's time, in milliseconds since 1970; it never goes back.
+    /// The bucket's time, in milliseconds since 1970. Only an operator sets it back.
     pub now: u64,
     /// Totals over the bucket's rows.
     pub counts: Counts,

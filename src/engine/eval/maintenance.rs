@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use kvdb_core::error::Result;
-use kvdb_core::kv::{Effect, Finished, Response, Row, Transaction, Write, expiry};
+use kvdb_core::kv::{
+    Effect, Finished, Response, Row, Transaction, Write, coordination, expiry, jobs,
+};
 
 use super::context::{Context, is_node_failure};
 use super::diagnostics::logs::{LogKind, Logged};
@@ -11,28 +13,42 @@ use super::output::{Evaluation, Output, StepResult, Written};
 use super::request::Maintenance;
 use super::triggers;
 
+/// The expired rows or jobs that one step of a reset changes.
+const RESET_ROWS: usize = 400;
+
+type EffectOf = fn(Vec<Write>) -> Effect;
+
 pub(super) fn run(
     cx: &mut Context<'_>,
     mut txn: Transaction,
     maintenance: Maintenance,
 ) -> Evaluation {
-    let mut postponed = 0;
-    let (next_expiry, effect): (_, fn(Vec<Write>) -> Effect) = match maintenance {
+    let (mut postponed, mut resets) = (0, false);
+    let (next_expiry, effect): (_, EffectOf) = match maintenance {
         Maintenance::Tick { .. } => (Ok(None), Effect::Write),
         Maintenance::Sweep { rows } | Maintenance::SweepInTurn { rows } => {
             (sweep(cx, &mut txn, rows, &mut postponed), Effect::Sweep)
         }
+        Maintenance::ResetTime => match prepare_reset(cx, &mut txn, &mut postponed) {
+            Ok(Some(effect)) => (Ok(Some(0)), effect),
+            ready => {
+                resets = true;
+                (ready.map(|_| None), Effect::ResetTime)
+            }
+        },
         Maintenance::RaiseVersion(to) => {
             let row = txn.put_row(Row::cluster_version(), Some(to.to_string().into()));
             (row.map(|()| None), Effect::Write)
         }
     };
-    let (next_expiry, now) =
-        (next_expiry.and_then(|next| Context::end(&mut txn).map(|()| next)), txn.now());
+    let (next_expiry, now) = (
+        next_expiry.and_then(|next| Context::end(&mut txn).map(|()| next)),
+        if resets { txn.clock() } else { txn.now() },
+    );
     let Finished { overlay, writes, delta, replaced } = txn.finish();
     let wanted = match maintenance {
         Maintenance::Tick { until } => overlay.now() < until.min(now),
-        _ => !writes.is_empty(),
+        _ => resets || !writes.is_empty(),
     };
     let output = match &next_expiry {
         Ok(_) if wanted => {
@@ -52,6 +68,23 @@ pub(super) fn run(
     // The command itself may list further rows: postponed keys, and those that a trigger has written.
     evaluation.wake.sweep_at = evaluation.wake.sweep_at.into_iter().chain(next_expiry).min();
     evaluation
+}
+
+/// Deletes expired rows, which a reset would revive, and then moves jobs. Returns the effect of this step, unless it is the last.
+fn prepare_reset(
+    cx: &mut Context<'_>,
+    txn: &mut Transaction,
+    postponed: &mut u64,
+) -> Result<Option<EffectOf>> {
+    match expiry::has_backlog(txn) {
+        Ok(true) => sweep(cx, txn, RESET_ROWS, postponed).map(|_| Some(Effect::Sweep as EffectOf)),
+        Err(_) => expiry::retry_postponed(txn, 1).map(|()| Some(Effect::Sweep as EffectOf)),
+        Ok(false) => {
+            let has_more = coordination::jobs::reset_times(txn, RESET_ROWS)?
+                || jobs::reset_times(txn, RESET_ROWS)?;
+            Ok(has_more.then_some(Effect::Write))
+        }
+    }
 }
 
 /// Removes expired rows. If a trigger does not accept that, its keys are postponed, and `postponed` gets their next time.

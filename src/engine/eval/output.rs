@@ -76,6 +76,9 @@ impl Written {
     pub fn add_to(self, overlay: &mut Overlay) {
         let Command { id, now, effect, .. } = self.command;
         let is_placing = matches!(effect, Effect::Place(_));
+        if matches!(effect, Effect::ResetTime(_)) {
+            overlay.reset_time(now);
+        }
         overlay.push(id, now, overlay_writes(effect), self.delta);
         if is_placing {
             overlay.note_placing();
@@ -91,7 +94,7 @@ fn overlay_writes(effect: Effect) -> Vec<Write> {
         value: Some(encoding::encode(&BucketId(0)).unwrap_or_default().into()),
     };
     match effect {
-        Effect::Write(writes) | Effect::Sweep(writes) => writes,
+        Effect::Write(writes) | Effect::Sweep(writes) | Effect::ResetTime(writes) => writes,
         Effect::CreateBucket { name, mut directory, .. } => {
             directory.push(taken(&name));
             directory

@@ -96,6 +96,8 @@ pub enum Maintenance {
     },
     /// Sets the cluster's version, in the directory. Every member has been asked before whether it knows that version.
     RaiseVersion(u32),
+    /// Takes a step towards setting the bucket's time back to the clock; the result is [`More`](super::StepResult::More) until it is.
+    ResetTime,
 }
 
 impl Request {
@@ -170,7 +172,9 @@ impl Request {
     pub fn may_only_trigger(&self) -> bool {
         match &self.kind {
             BucketRequest::Operation(Operation::DeletePrefix(_), _)
-            | BucketRequest::Maintenance(Maintenance::SweepInTurn { .. }) => true,
+            | BucketRequest::Maintenance(
+                Maintenance::SweepInTurn { .. } | Maintenance::ResetTime,
+            ) => true,
             BucketRequest::Operation(..) => self.is_routine(),
             _ => false,
         }
@@ -183,6 +187,6 @@ impl Request {
 
     /// Returns true if it should run before the requests that wait. Maintenance is short, and reads wait for it.
     pub fn is_urgent(&self) -> bool {
-        matches!(self.kind, BucketRequest::Maintenance(own) if !matches!(own, Maintenance::SweepInTurn { .. }))
+        matches!(self.kind, BucketRequest::Maintenance(own) if !matches!(own, Maintenance::SweepInTurn { .. } | Maintenance::ResetTime))
     }
 }

@@ -97,7 +97,7 @@ fn is_deletion(effect: &Effect) -> bool {
             let max = if releases { RELEASE_BYTES_MAX } else { RECORD_BYTES_MAX };
             stored.clone().all(is_record) && stored.map(bytes).sum::<usize>() <= max
         }
-        Effect::DeleteBucket { .. } => true,
+        Effect::DeleteBucket { .. } | Effect::ResetTime(_) => true,
         // A trigger may store keys and jobs in a sweep.
         Effect::Sweep(writes) => !writes.iter().any(|write| {
             write.value.is_some()

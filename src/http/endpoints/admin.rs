@@ -242,6 +242,29 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         ..CHANGE
     },
     Endpoint {
+        id: "compact",
+        summary: "Start to erase deleted values from the files of all members; the status shows the results",
+        roles: &[Operate],
+        path: paths::COMPACT,
+        body: &[json::<api::maintenance::Compact>("Compact")],
+        returns: &[json::<api::maintenance::Compaction>("Compaction")],
+        audit: Some("compact the files"),
+        metric: "snapshot",
+        handler: |server, _, body| cluster::compact(server, body).boxed(),
+        ..CHANGE
+    },
+    Endpoint {
+        id: "resetTime",
+        summary: "Return the buckets whose time is ahead of the clock to the present",
+        roles: &[Operate],
+        path: paths::RESET_TIME,
+        returns: &[json::<api::maintenance::TimeResets>("TimeResets")],
+        audit: Some("reset the time of buckets"),
+        metric: "cluster",
+        handler: |server, _, _| cluster::reset_time(server).boxed(),
+        ..CHANGE
+    },
+    Endpoint {
         id: "renewData",
         summary: "Resync this node from the leader; the status shows when it is done",
         roles: &[Operate],

@@ -128,6 +128,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         summary: "Export the bucket with its scripts",
         roles: &[Export],
         selected_by: &[EXPORT],
+        parameters: &[QUARANTINED],
         audit: Some("export a bucket"),
         returns: &[LINES],
         handler: |server, head, _| backup::export(server, head).boxed(),

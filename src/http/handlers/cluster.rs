@@ -87,6 +87,22 @@ pub(crate) async fn snapshot(server: &ServerState) -> Outcome {
     applied(server)
 }
 
+/// `POST /-/cluster/compact`.
+pub(crate) async fn compact(server: &ServerState, body: &mut RequestBody) -> Outcome {
+    let body = body.read().await?;
+    let options =
+        (!body.is_empty()).then(|| parse_json(&body, r#"{"ignore_backup":false}"#)).transpose()?;
+    Ok(with_applied(
+        response::json(&server.node.begin_compaction(options.unwrap_or_default()).await?)?,
+        Applied::Yes,
+    ))
+}
+
+/// `POST /-/cluster/reset-time`.
+pub(crate) async fn reset_time(server: &ServerState) -> Outcome {
+    Ok(with_applied(response::json(&server.node.reset_times().await?)?, Applied::Yes))
+}
+
 /// `POST /-/cluster/renew`: the node that was asked gets a new copy of the data.
 pub(crate) async fn resync(server: &ServerState) -> Outcome {
     server.node.begin_resync().await?;

@@ -151,7 +151,7 @@ impl Group {
     pub fn space_wait(&self) -> Option<String> {
         (self.0.log.waits_for_space() || self.0.state.waits_for_space()).then(|| {
             format!(
-                "the disk of node {} is or was just full, and the node is waiting to write to it: {MAKE_SPACE}",
+                "the disk of node {} is or was just full, and the node is waiting to write to it: {MAKE_SPACE}. If it has free bytes, check its inodes and quotas",
                 self.0.host.identity.node_id
             )
         })

@@ -77,6 +77,7 @@ impl Group {
         self.0.renewals.fetch_add(1, Ordering::SeqCst);
         self.0.raft.forget_marked(u64::MAX);
         self.0.check.send_replace(None);
+        self.0.digests.lock().clear();
         Ok(last)
     }
 
@@ -90,6 +91,8 @@ impl Group {
                 && !self.0.host.is_shutting_down()
             {
                 tracing::warn!(target: "kvdb::group::integrity", %error, "the data could not be checked");
+                // The check would otherwise seem to be running for ever.
+                self.0.check.send_replace(None);
                 self.0.host.stop_if_corrupt(&error);
             }
         }

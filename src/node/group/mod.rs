@@ -35,6 +35,7 @@
 
 mod calls;
 mod credentials;
+mod digests;
 mod disk;
 pub(crate) mod driver;
 mod freshness;
@@ -43,6 +44,7 @@ mod leader;
 mod maintenance;
 mod next_expiries;
 mod node_context;
+mod quarantine;
 mod read;
 mod readiness;
 mod readonly;
@@ -52,8 +54,9 @@ mod start;
 mod status;
 mod sweep;
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use kvdb_core::kv::SharedView;
@@ -113,6 +116,8 @@ struct Inner {
     disk: Disk,
     /// The last check of the data.
     check: Sender<Option<Check>>,
+    digests: Mutex<BTreeMap<u64, String>>,
+    quarantine: OnceLock<String>,
     scrub_meter: Meter,
     /// Number of times that this node got a new copy of the data.
     renewals: AtomicU64,
@@ -122,7 +127,7 @@ struct Inner {
     never_damaged: Option<Receiver<Option<String>>>,
     /// True if the leader said that this node is not a member.
     removed: AtomicBool,
-    /// On the leader: the commit index, and the time since which entries after it have been waiting.
+    /// On the leader: the applied index, and the time since which entries after it have been waiting.
     uncommitted: Mutex<Option<(u64, Instant)>>,
     /// The time since which this node has been waiting to apply a committed entry.
     behind_since: Mutex<Option<Instant>>,

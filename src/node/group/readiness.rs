@@ -43,20 +43,20 @@ impl NoWrites {
 }
 
 impl Group {
-    /// Notes for how long this leader's entries have been waiting for a commit.
+    /// Notes for how long this leader's entries have been waiting to be committed and applied.
     pub(super) fn note_commits(&self) {
         let status = self.0.raft.status();
-        let is_waiting = self.leads() && status.committed_index < status.last_log_index;
+        let is_waiting = self.leads() && status.applied_index < status.last_log_index;
         let mut noted = self.0.uncommitted.lock();
-        let same = noted.filter(|(index, _)| *index == status.committed_index);
-        *noted = is_waiting.then(|| same.unwrap_or((status.committed_index, Instant::now())));
+        let same = noted.filter(|(index, _)| *index == status.applied_index);
+        *noted = is_waiting.then(|| same.unwrap_or((status.applied_index, Instant::now())));
     }
 
-    /// Returns true if this node leads and its entries do not commit, which heartbeats do not show.
-    pub fn is_stalled(&self) -> bool {
-        let stalled =
-            self.0.uncommitted.lock().filter(|(_, since)| since.elapsed() > STALLED_AFTER);
-        stalled.is_some_and(|(index, _)| index == self.0.raft.status().committed_index)
+    /// The time for which this leader has completed none of its waiting writes, if that is long. Heartbeats do not show it.
+    pub fn write_stall(&self) -> Option<Duration> {
+        let (index, since) = (*self.0.uncommitted.lock())?;
+        Some(since.elapsed())
+            .filter(|time| *time > STALLED_AFTER && index == *self.0.raft.applied_index().borrow())
     }
 
     /// Fails with the reason if this node leads and can commit nothing.

@@ -98,6 +98,8 @@ impl Group {
             views: SharedQuery::default(),
             disk: Disk::new(config),
             check: watch::Sender::new(None),
+            digests: Mutex::default(),
+            quarantine: Default::default(),
             scrub_meter: Meter::default(),
             renewals: AtomicU64::new(0),
             damage,
@@ -134,6 +136,8 @@ impl Group {
         tasks.spawn(Task::IdempotencyFilter, Leader, |group, ()| group.filter_records().boxed());
         tasks.spawn(Task::Reclaim, AnyNode, |group, ()| group.reclaim().boxed());
         tasks.spawn(Task::Disk, AnyNode, |group, ()| group.watch_disk().boxed());
+        tasks.spawn(Task::Disk, AnyNode, |group, ()| group.check_files().boxed());
+        tasks.spawn(Task::Integrity, AnyNode, |group, last| group.take_digest(last).boxed());
         tasks.spawn(Task::VoterDisks, AnyNodeAndElection, |group, rounds| {
             group.compare_disks(rounds).boxed()
         });
@@ -154,7 +158,11 @@ impl Group {
     /// Ends the node when Raft has stopped for good, as it does on a disk error.
     async fn watch_raft(&self) -> Next {
         if let Some(reason) = self.0.raft.failure() {
-            self.0.host.fail(&format!("raft stopped: {reason}"));
+            // If deleted files are the cause, only this process still has the data.
+            self.check_files().await;
+            if self.quarantine().is_none() {
+                self.0.host.fail(&format!("raft stopped: {reason}"));
+            }
             return Next::NotBefore(Duration::MAX);
         }
         self.note_commits();

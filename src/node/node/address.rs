@@ -23,6 +23,9 @@ const ROUNDS_MAX: u32 = 25;
 /// Time for a member to respond at its old address, if it still runs there.
 const OLD_ADDRESS_TIMEOUT: Duration = Duration::from_millis(400);
 
+/// A node that has not heard a leader for this time announces its addresses at this interval.
+const UNHEARD: Duration = Duration::from_secs(3);
+
 /// The state of announcing new addresses.
 #[derive(Default)]
 pub(super) struct Announced {
@@ -48,6 +51,15 @@ pub(super) async fn announce(node: &Node, Announced { rounds, warned }: &mut Ann
         None if *rounds > 0 => {
             tracing::info!(target: LOG, "the members know this node's new addresses");
             *rounds = 0;
+        }
+        // The members may have taken the address of a copy of this node, which its own log does not show.
+        None if !node.group().leads()
+            && node.group().quarantine().is_none()
+            && node.group().raft().has_member(node.id())
+            && node.group().raft().contact_age() > UNHEARD =>
+        {
+            let _ = tell(node, &hello(node), &node.0.join).await;
+            return Next::NotBefore(UNHEARD);
         }
         None => {
             let other = same_url(node);

@@ -5,6 +5,8 @@ use serde::{Deserialize, Serialize};
 
 /// Milliseconds by which another node's clock may be ahead.
 const SKEW_MS: u64 = 5000;
+/// A longer time between two looks at the clock counts as a jump.
+const JUMP_MS: u64 = 3_600_000;
 
 /// Times are in milliseconds since 1970.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,6 +28,10 @@ pub(super) struct BackupRecord {
     pub(super) log_index: Noted,
     /// The node that is working on a base.
     pub(super) base_node: Noted,
+    /// The last time that this node has seen. Unlike the rest, it is not merged, nor is the next.
+    pub(super) seen_at: Option<u64>,
+    /// This node prunes nothing before this time.
+    pub(super) prunes_from: u64,
 }
 
 /// A number, and the time at which it was last set or cleared.
@@ -64,6 +70,17 @@ impl BackupRecord {
         }
     }
 
+    /// Returns true if the backup may be pruned. After a jump of the clock or a downtime, pruning pauses for as long, up to the
+    /// time for which backups are kept. So time that the node has not seen pass deletes nothing.
+    pub(super) fn note_time(&mut self, now: u64, keep_ms: u64) -> bool {
+        let jump = self.seen_at.replace(now).map_or(0, |last| last.abs_diff(now));
+        if jump > JUMP_MS {
+            self.prunes_from =
+                self.prunes_from.max(now).saturating_add(jump).min(now.saturating_add(keep_ms));
+        }
+        now >= self.prunes_from
+    }
+
     pub(super) fn status(self, now: u64) -> BackupStatus {
         let age = |time: Option<u64>| now.abs_diff(time.unwrap_or(self.since)) / 1000;
         BackupStatus {
@@ -74,5 +91,18 @@ impl BackupRecord {
             verified_at: self.verified_at,
             verify_failure: self.verify_failure,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pruning_pauses_after_a_jump_for_its_length_or_the_retention() {
+        let mut record = BackupRecord::default();
+        let hours = [0, 1, 3, 4, 5, 9000, 9001, 6, 7, 8, 9];
+        let prunes = hours.into_iter().filter(|hour| record.note_time(hour * JUMP_MS, 3 * JUMP_MS));
+        assert_eq!(Vec::from_iter(prunes), [0, 1, 5, 9]);
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
+use kvdb_core::api::WarningKind;
 use kvdb_core::clock::{Clock, Clocks, Comparison, Skew, apart, is_skewed};
 use kvdb_replica::peer::{MemberInfo, NodeId};
 
@@ -19,6 +20,9 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time for which the last answer of a silent voter counts.
 const REMEMBERED_MS: i64 = 10_000;
+/// A larger step is more likely a bad time server than a correction, so it is followed only once it has lasted.
+const STEP_MS_MAX: i64 = 7 * 86_400_000;
+const LASTING_MS: i64 = 3_600_000;
 
 impl Node {
     /// The node's clock.
@@ -64,6 +68,8 @@ pub(super) struct Rounds {
     attempts: usize,
     /// True if the wall clock had stepped away in the last round.
     stepped: bool,
+    /// The size of a very large step, and the monotonic time at which it was first seen.
+    large_step: Option<(i64, i64)>,
 }
 
 impl Rounds {
@@ -85,6 +91,16 @@ impl Rounds {
             Comparison { own, votes, others: &known, voters: voters.len(), bound_ms }.result()
         };
         let mut now = compare();
+        // A skewed node only joins the time that the others have already.
+        let waits = self.must_wait(node.clock().read()) && now.follow && !is_skewed(now.skew);
+        let warning = || {
+            format!(
+                "the clock of node {own_id} has stepped by more than a week. If it is wrong, correct it within an hour. If it is right, wait, or restart the node"
+            )
+        };
+        node.warn(WarningKind::ClockStep, waits.then(warning));
+        now.follow &= !waits;
+        self.stepped |= waits;
         self.heed_step(node, now.follow);
         if now.follow {
             now = compare();
@@ -97,6 +113,14 @@ impl Rounds {
             self.attempts = 0;
         }
         Next::Interval
+    }
+
+    /// Returns true while a very large step has not lasted long enough.
+    fn must_wait(&mut self, (own, monotonic): (Clocks, i64)) -> bool {
+        let step = own.wall.saturating_sub(own.time);
+        let same = self.large_step.filter(|(seen, _)| apart(*seen, step) < LASTING_MS);
+        self.large_step = (apart(step, 0) > STEP_MS_MAX).then(|| same.unwrap_or((step, monotonic)));
+        self.large_step.is_some_and(|(_, since)| monotonic - since < LASTING_MS)
     }
 
     /// Follows a step of the wall clock if that is right; logs once if it is not.
@@ -187,5 +211,25 @@ mod tests {
         assert_eq!(known.clocks(), [at(5)]);
         known.forget(&[voter(2)], 2000);
         assert!(known.clocks().is_empty(), "no voter any more");
+    }
+
+    #[test]
+    fn only_a_step_of_more_than_a_week_must_last_for_an_hour() {
+        let mut rounds = Rounds::default();
+        let steps = [
+            (0, 7, false),
+            (1, 8, true),
+            (60, 8, true),
+            (61, 8, false),
+            (62, 0, false),
+            (63, 8, true),
+            (99, -900, true),
+            (158, -900, true),
+            (159, -900, false),
+        ];
+        for (minute, days, waits) in steps {
+            let clocks = Clocks { time: 0, wall: days * 86_400_000 };
+            assert_eq!(rounds.must_wait((clocks, minute * 60_000)), waits, "minute {minute}");
+        }
     }
 }

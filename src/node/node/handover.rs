@@ -22,12 +22,19 @@ const SEARCH_PAUSE: Duration = Duration::from_millis(500);
 /// Pause after a failed handover that was not urgent. Each attempt interrupts writes.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
+/// Time without a completed write after which a leader resigns, whatever the cause.
+const STUCK_AFTER: Duration = Duration::from_secs(8);
+/// Pause before it does so again. If no leader can commit, elections do not help.
+const RESIGN_PAUSE: Duration = Duration::from_secs(30);
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reason {
     /// This node shuts down, or its data is corrupt.
     Leaving,
     /// Its disk has hung for this time.
     DiskStalled(Duration),
+    /// It has completed no waiting write for too long.
+    Stuck,
     AvoidsLeading,
 }
 
@@ -39,19 +46,28 @@ struct Voter {
     /// True if it did not respond to the latest poll.
     is_silent: bool,
     is_corrupt: bool,
+    /// True if it has lost entries, or is receiving a snapshot.
+    cannot_store: bool,
     sync_ms: u64,
     condition: Condition,
 }
 
 /// The voters to try, best first.
 fn successors(reason: Reason, others: &[Voter]) -> Vec<NodeId> {
-    let stall = if let Reason::DiskStalled(stall) = reason { stall } else { STALLED_AFTER };
+    let stall = match reason {
+        Reason::DiskStalled(stall) => stall,
+        Reason::Stuck => STUCK_AFTER,
+        _ => STALLED_AFTER,
+    };
     let is_fast = |ms| Duration::from_millis(ms) < stall / FASTER_BY;
-    let own_vote = usize::from(!matches!(reason, Reason::DiskStalled(_)));
+    let own_vote = usize::from(!matches!(reason, Reason::DiskStalled(_) | Reason::Stuck));
     let is_fit = |voter: &Voter| {
         let Condition { is_stopping, is_behind, disk_is_full, clock_is_off, .. } = voter.condition;
         let votes = others.iter().filter(|other| {
             !other.is_silent
+                && other.condition.quarantine.is_none()
+                && !(reason == Reason::Stuck
+                    && (other.condition.disk_is_full || other.cannot_store))
                 && is_fast(other.condition.stall_ms)
                 && !voter.condition.unreachable.contains(&other.id)
         });
@@ -62,7 +78,7 @@ fn successors(reason: Reason, others: &[Voter]) -> Vec<NodeId> {
     let mut voters: Vec<_> = others.iter().filter(|voter| !voter.is_corrupt).collect();
     voters.retain(|voter| match reason {
         Reason::Leaving => !voter.is_silent,
-        Reason::DiskStalled(_) => is_fit(voter),
+        Reason::DiskStalled(_) | Reason::Stuck => is_fit(voter),
         Reason::AvoidsLeading => is_fit(voter) && !voter.condition.avoids_leading,
     });
     voters.sort_by_key(|voter| (!is_fit(voter), voter.condition.avoids_leading, voter.distance));
@@ -82,19 +98,26 @@ impl Node {
         }
     }
 
-    /// Hands over if this leader's disk is stalled or it avoids leading, and there is a better voter.
-    /// `failed_at` is the time of the last planned handover that failed.
-    pub(super) async fn reconsider_leading(&self, failed_at: &mut Option<Instant>) -> Next {
-        let is_paused = failed_at.is_some_and(|at| at.elapsed() < RETRY_PAUSE);
+    /// Hands over if this leader is stuck, its disk is stalled or it avoids leading, and there is a better voter.
+    /// Before `paused_until`, only a stalled disk counts.
+    pub(super) async fn reconsider_leading(&self, paused_until: &mut Option<Instant>) -> Next {
+        let is_paused = *paused_until > Some(Instant::now());
         let reason = || {
-            self.reason_to_resign().filter(|reason| !is_paused || *reason != Reason::AvoidsLeading)
+            self.reason_to_resign()
+                .filter(|reason| !is_paused || matches!(reason, Reason::DiskStalled(_)))
         };
         if reason().is_none() {
             return Next::Interval;
         }
-        let voters = self.poll_voters().await;
+        let mut voters = self.poll_voters().await;
         // The disk may have recovered during the poll.
         let Some(reason) = reason() else { return Next::Interval };
+        if reason == Reason::Stuck {
+            if self.resign(&mut voters).await {
+                *paused_until = Some(Instant::now() + RESIGN_PAUSE);
+            }
+            return Next::NotBefore(SEARCH_PAUSE);
+        }
         let successors = successors(reason, &voters);
         if reason != Reason::AvoidsLeading {
             // A stalled leader may be unable to record the outcome of its sends, so it does not wait for them.
@@ -102,15 +125,38 @@ impl Node {
         } else if !successors.is_empty() {
             let _no_sends = self.group().finish_sends().await;
             self.transfer_to(reason, successors).await;
-            *failed_at = self.group().leads().then(Instant::now);
+            *paused_until = self.group().leads().then(|| Instant::now() + RETRY_PAUSE);
         }
         Next::NotBefore(SEARCH_PAUSE)
     }
 
+    /// Lets the others elect a leader, if they can and no large entry is on its way to them. Returns true if so.
+    async fn resign(&self, voters: &mut [Voter]) -> bool {
+        let (raft, status) = (self.group().raft(), self.group().raft().status());
+        // A release before 0.8 does not say whether it receives anything.
+        let receives =
+            |voter: &Voter| !voter.is_silent && voter.condition.is_receiving != Some(false);
+        if status.committed_index == status.applied_index && voters.iter().any(receives) {
+            return false;
+        }
+        // The fault may also drop the voters' reports, which are larger than pings.
+        voters.iter_mut().for_each(|voter| voter.is_silent = !raft.answers_pings(voter.id));
+        let best = successors(Reason::Stuck, voters)
+            .into_iter()
+            .rev()
+            .max_by_key(|id| raft.acknowledged_by(*id));
+        let Some(to) = best else { return false };
+        tracing::warn!(target: "kvdb::node::handover", to, "this leader completes no writes, and resigns: check its disk, its inodes and its network's MTU");
+        raft.resign(to).await.is_ok()
+    }
+
     fn reason_to_resign(&self) -> Option<Reason> {
         let avoids = self.0.avoids_leading && self.group().is_ready_leader();
-        let reason =
-            self.disk_stall().map(Reason::DiskStalled).or(avoids.then_some(Reason::AvoidsLeading));
+        let reason = self
+            .disk_stall()
+            .map(Reason::DiskStalled)
+            .or((self.group().write_stall() > Some(STUCK_AFTER)).then_some(Reason::Stuck))
+            .or(avoids.then_some(Reason::AvoidsLeading));
         reason.filter(|_| self.group().leads())
     }
 
@@ -128,6 +174,7 @@ impl Node {
                 distance: raft.distance(id),
                 is_silent,
                 is_corrupt: self.check_sound(id).is_err(),
+                cannot_store: self.reverted_members().contains(&id) || about.receives_snapshot(),
                 sync_ms: about.sync_ms.unwrap_or_default(),
                 condition: about.condition,
             }

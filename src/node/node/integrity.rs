@@ -117,6 +117,19 @@ impl Node {
         }
     }
 
+    /// Quarantines this node, also for its next start, once its history contradicts the leader's.
+    pub(super) async fn watch_divergence(self) {
+        let mut found = self.group().raft().divergence();
+        let evidence = tokio::select! {
+            Ok(evidence) = found.wait_for(Option::is_some) => evidence.clone().unwrap_or_default(),
+            () = self.stopping() => return,
+        };
+        if let Err(error) = self.0.stored_identity.data.set_divergence(Some(&evidence)) {
+            tracing::error!(target: LOG, %error, "a restart will forget that this node has another history");
+        }
+        self.group().quarantine_diverged(&evidence).await;
+    }
+
     /// Judges the last check, once its result is there.
     fn judge(&self) {
         let Some(check) = self.group().last_check() else { return };

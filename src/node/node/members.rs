@@ -57,6 +57,9 @@ impl Node {
         let check = self.group().last_check();
         let (progress, condition) = (self.progress(), self.condition());
         About {
+            digests: self.group().digests(),
+            compaction: self.0.compaction.borrow().clone(),
+            fetched_index: self.services().backups.fetched_index(),
             progress,
             condition,
             failed_jobs: leads.then(|| self.services().jobs.failed_jobs()),

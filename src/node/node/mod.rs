@@ -8,7 +8,9 @@ mod address;
 mod admin_key;
 mod backup;
 mod backup_record;
+mod bucket_times;
 mod clock;
+mod compaction;
 mod events;
 mod handover;
 mod health;
@@ -101,6 +103,8 @@ struct Inner {
     judgement: Mutex<integrity::Judgement>,
     /// True while this node gets a new copy of the data.
     renewing: AtomicBool,
+    /// The state of the last `kvdb cluster compact`.
+    compaction: tokio::sync::watch::Sender<Option<kvdb_core::api::maintenance::Compaction>>,
     /// Ends when leadership is handed over.
     handover: Mutex<Option<JoinHandle<()>>>,
 }

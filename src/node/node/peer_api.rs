@@ -14,6 +14,7 @@
 //! | `/peer/clock` | a member | what do your clocks say? |
 //! | `/peer/about` | a member | how are you? |
 //! | `/peer/disk` | the leader | how much space is on your disk? |
+//! | `/peer/compact` | the leader | erase deleted values from your files |
 //! | `/peer/ticket` | a follower | let this client's credential survive a redirect |
 //! | `/peer/http` | a follower | run this client's request |
 //! | `/peer/forward` | a follower | run this stream of clients' requests |
@@ -35,8 +36,8 @@ use kvdb_replica::peer::{
 use serde::de::DeserializeOwned;
 
 use super::peer_messages::{
-    ABOUT, ADOPT, CLOCK, DRAW, Hello, JOIN, MOVED, RAISE, TICKET, TicketRequest, TicketResponse,
-    VOTE,
+    ABOUT, ADOPT, CLOCK, COMPACT, DRAW, Hello, JOIN, MOVED, RAISE, TICKET, TicketRequest,
+    TicketResponse, VOTE,
 };
 use super::{Node, address, join, own_id};
 use crate::group::{DISK, READ_INDEX, ReadIndex};
@@ -55,6 +56,7 @@ pub(super) fn routes(node: Node) -> Router {
         .route(CLOCK, post(clock))
         .route(ABOUT, post(about))
         .route(DISK, post(disk))
+        .route(COMPACT, post(compact))
         .route(TICKET, post(ticket))
         .route("/peer/tick", post(tick))
         .route("/peer/http", post(forwarded))
@@ -158,6 +160,12 @@ async fn about(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> Pee
     let (): () = node.decode_from_member(&headers, &body)?;
     let json = serde_json::to_string(&node.about());
     encode_response(json.map_err(|error| Error::Internal(format!("about this node: {error}"))))
+}
+
+async fn compact(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> PeerResponse {
+    let (index, options) = node.decode_from_member(&headers, &body)?;
+    node.begin_own_compaction(index, options);
+    encode_response(Ok(()))
 }
 
 async fn disk(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> PeerResponse {

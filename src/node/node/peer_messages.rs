@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kvdb_core::api::DataState;
+use kvdb_core::api::maintenance::Compaction;
 use kvdb_core::error::Failure;
 use kvdb_core::kv::{BucketName, Credential};
 use kvdb_core::progress::Progress;
@@ -28,6 +29,8 @@ pub(super) const DRAW: &str = "/peer/draw";
 pub(super) const VOTE: &str = "/peer/vote";
 /// Asks a member about itself.
 pub(super) const ABOUT: &str = "/peer/about";
+/// Has a member erase deleted values from its files.
+pub(super) const COMPACT: &str = "/peer/compact";
 /// Asks the leader for a ticket.
 pub(super) const TICKET: &str = "/peer/ticket";
 
@@ -79,6 +82,11 @@ pub(super) struct About {
     pub(super) condition: Condition,
     /// The failed jobs of all buckets, which only the leader knows.
     pub(super) failed_jobs: Option<u64>,
+    /// The digests of its state at some recent indexes.
+    pub(super) digests: BTreeMap<u64, String>,
+    pub(super) compaction: Option<Compaction>,
+    /// The last entry that `kvdb backup create` has fetched from it.
+    pub(super) fetched_index: Option<u64>,
 }
 
 /// The part of [`About`] that only the verdict on health needs. The defaults mean that no problem is known.
@@ -109,6 +117,10 @@ pub(super) struct Condition {
     pub(super) lags: Option<BTreeMap<NodeId, u64>>,
     /// From a leader: the members that have lost entries.
     pub(super) lost_entries: Vec<NodeId>,
+    pub(super) quarantine: Option<String>,
+    /// True while large entries arrive.
+    pub(super) is_receiving: Option<bool>,
+    pub(super) peer_certificate_ends: Option<u64>,
 }
 
 /// Rounds a time to milliseconds.
@@ -117,6 +129,10 @@ pub(super) fn millis(time: Duration) -> u64 {
 }
 
 impl About {
+    pub(super) fn receives_snapshot(&self) -> bool {
+        self.progress.iter().any(|work| work.task.starts_with(kvdb_core::progress::SNAPSHOT))
+    }
+
     /// Reads an answer. One that cannot be read says nothing.
     pub(super) fn parse(json: &str) -> Self {
         serde_json::from_str(json).unwrap_or_default()

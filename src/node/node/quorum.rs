@@ -15,6 +15,11 @@ use crate::group::{Leader, NoWrites};
 impl Node {
     /// Fails with the reason if nothing can be written, as far as this node knows.
     pub fn check_writes(&self) -> std::result::Result<(), NoWrites> {
+        if self.group().quarantine().is_some() {
+            return Err(NoWrites::Other(
+                "this node is quarantined: use the other members".to_owned(),
+            ));
+        }
         if self.group().is_removed() {
             return Err(NoWrites::Other(
                 "this node was removed from its cluster: use the members".to_owned(),
@@ -56,9 +61,9 @@ impl Node {
                 "no quorum: node {id} has lost log entries: start the other voters, then replace it"
             )));
         }
-        match self.group().is_stalled() {
+        match self.group().write_stall().is_some() {
             true => Err(NoWrites::Other(
-                "no quorum: entries do not commit: check the voters' disks and logs".to_owned(),
+                "no quorum: entries do not commit: check the voters' disks and logs, their free inodes, and that large packets pass between them".to_owned(),
             )),
             false => Ok(()),
         }

@@ -186,6 +186,7 @@ async fn force_new_cluster(config: &Config, data: &DataDir, force: Force) -> Res
     raft::found_alone(&state, &log, beginning(last_index), node_id, peer).await?;
     state.close()?;
     log.close()?;
+    data.set_divergence(None)?;
     data.set_forced(true)?;
     if let Some(why) = data.corruption()? {
         tracing::warn!(target: LOG, why, "the data of this node is damaged, and now the only copy");

@@ -16,6 +16,11 @@ impl Node {
     /// Begins to replace this node's data by a copy of the leader's. The node takes no log entries meanwhile, so the other
     /// voters must be a majority without it.
     pub async fn begin_resync(&self) -> Result<()> {
+        if let Some(why) = self.group().quarantine() {
+            return Err(Error::Conflict(format!(
+                "this node is quarantined, and must be replaced: {why}"
+            )));
+        }
         if self.group().leads() {
             let text = "this node leads: hand over first, with `kvdb cluster transfer`";
             return Err(Error::Conflict(text.to_owned()));

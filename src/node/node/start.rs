@@ -83,6 +83,9 @@ impl Node {
         });
         let data = &stored_identity.data;
         let group = Group::start(config, data, &stored, connector, Arc::clone(&host)).await?;
+        if let Some(evidence) = data.divergence()? {
+            group.quarantine_diverged(&evidence).await;
+        }
         let raft_routes = group.raft().routes();
         let node = Node(Arc::new(Inner {
             host,
@@ -112,6 +115,7 @@ impl Node {
             judgement: Mutex::default(),
             renewing: AtomicBool::new(false),
             handover: Mutex::new(None),
+            compaction: watch::Sender::new(None),
         }));
         let routes = raft_routes.merge(peer_api::routes(node.clone()));
         // Before peers can poll this node, which would seem to lack the option.
@@ -120,7 +124,10 @@ impl Node {
             listen(&config.peer_listen, routes, tls).await?;
         }
         node.start_tasks(config);
-        tokio::spawn(node.clone().enter());
+        if node.group().quarantine().is_none() {
+            tokio::spawn(node.clone().enter());
+            tokio::spawn(node.clone().watch_divergence());
+        }
         Ok(node)
     }
 

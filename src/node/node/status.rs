@@ -79,6 +79,7 @@ impl Node {
             certificate_ends_at: about.certificate_ends.map(|seconds| seconds * 1000),
             checked_index: about.checked_index,
             data: about.data,
+            compaction: about.compaction,
             progress: if is_alive { about.progress } else { Vec::new() },
         }
     }

@@ -4,9 +4,6 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use kvdb_core::api::WarningKind;
-use kvdb_core::api::time::show;
-use kvdb_core::error::Result;
-use kvdb_core::kv::{BucketMeta, DIRECTORY, View, store};
 use kvdb_replica::dns::Names;
 use kvdb_replica::metrics;
 use kvdb_replica::peer::{HELLO, NodeId};
@@ -17,10 +14,6 @@ use super::peer_messages::Hello;
 use crate::group::Next;
 
 const LOG: &str = "kvdb::node::warnings";
-/// Milliseconds by which a bucket's time may be ahead of the clock.
-const AHEAD_MS_MAX: u64 = 60_000;
-/// A scan of all buckets is followed by a pause of this many times its duration.
-const SCAN_PAUSE: u32 = 1000;
 /// A warning about rejected requests lasts this long after the last one.
 const REJECTION_MEMORY: Duration = Duration::from_secs(10);
 const FORWARDING_MEMORY: Duration = Duration::from_secs(30);
@@ -159,31 +152,4 @@ impl Node {
         self.warn(WarningKind::OtherCluster, message);
         Next::Interval
     }
-
-    /// Warns if a bucket was written while the clock was ahead: its time stands still until the clock gets there.
-    pub(super) async fn check_bucket_times(&self) -> Next {
-        let (view, begun) = (self.group().state().view(), Instant::now());
-        if let Ok(Ok(latest)) = tokio::task::spawn_blocking(move || latest_bucket(&*view)).await {
-            let is_ahead = latest.now > self.0.host.clock.now_ms() + AHEAD_MS_MAX;
-            let message = is_ahead.then(|| {
-                format!(
-                    "a bucket's time is ahead of the clock, so its keys do not expire before {}; the log names it. Check the \
-                     clock, then wait, or export the bucket and import it as a new one",
-                    show(latest.now)
-                )
-            });
-            // The status is public, and the name of a bucket may be its only protection.
-            if self.warn(WarningKind::TimeAhead, message) && is_ahead {
-                tracing::warn!(target: LOG, bucket = &*latest.name, "this bucket's time is ahead of the clock");
-            }
-        }
-        Next::NotBefore(begun.elapsed() * SCAN_PAUSE)
-    }
-}
-
-fn latest_bucket(view: &dyn View) -> Result<BucketMeta> {
-    store::each_bucket(view).try_fold(BucketMeta::default(), |latest, bucket| {
-        let (id, meta) = bucket?;
-        Ok(if id != DIRECTORY && meta.now > latest.now { meta } else { latest })
-    })
 }

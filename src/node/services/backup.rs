@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -10,7 +11,7 @@ use kvdb_core::error::{Error, Failure, Missing, Result};
 use kvdb_core::kv::{BucketName, Credential, Role, View, grant, store, transaction};
 use kvdb_core::progress::{BASE, Meter, Progress, Run};
 use kvdb_replica::raft::applied_entry;
-use kvdb_replica::storage::{Checkpoint, Throttle};
+use kvdb_replica::storage::{Checkpoint, Throttle, run_blocking};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
@@ -28,6 +29,8 @@ const THROTTLED_MAX: Duration = Duration::from_secs(600);
 /// A node that learns and applies within this time what is acknowledged has all of it.
 const CAUGHT_UP: Duration = Duration::from_millis(500);
 const CATCH_UP_ATTEMPTS: usize = 20;
+/// The file with [`Backups::fetched_index`].
+const FETCHED: &str = "FETCHED";
 
 /// Takes a part, and returns false if no more are wanted.
 type Sink<'s> = &'s mut dyn FnMut(Bytes) -> bool;
@@ -37,11 +40,28 @@ type Sink<'s> = &'s mut dyn FnMut(Bytes) -> bool;
 pub struct Backups {
     group: Group,
     meter: Arc<Meter>,
+    fetched: Arc<AtomicU64>,
 }
 
 impl Backups {
     pub(super) fn new(group: Group) -> Self {
-        Backups { group, meter: Arc::default() }
+        let fetched = std::fs::read_to_string(group.state().directory().with_file_name(FETCHED));
+        let fetched = AtomicU64::new(fetched.unwrap_or_default().parse().unwrap_or(0));
+        Backups { group, meter: Arc::default(), fetched: fetched.into() }
+    }
+
+    /// The last entry that a client has fetched for its backup. `kvdb cluster compact` keeps the later ones.
+    pub fn fetched_index(&self) -> Option<u64> {
+        Some(self.fetched.load(Ordering::Relaxed)).filter(|index| *index > 0)
+    }
+
+    /// Notes that entry.
+    pub fn note_fetched(&self, index: u64) {
+        if self.fetched.fetch_max(index, Ordering::Relaxed) < index {
+            // A backup must work on a full disk too.
+            let path = self.group.state().directory().with_file_name(FETCHED);
+            let _ = run_blocking(|| std::fs::write(path, index.to_string()));
+        }
     }
 
     /// The progress of the base that is being copied, if there is one.
@@ -199,7 +219,10 @@ impl Backups {
         for_old_command: bool,
     ) -> std::result::Result<PartStream, Failure> {
         let missing = || Error::not_found(Missing::Bucket, name.as_str());
-        let (view, now) = self.group.linearizable_view().await?;
+        let (view, now) = match self.group.quarantine() {
+            Some(_) => (self.group.state().view(), self.group.now_ms()),
+            None => self.group.linearizable_view().await?,
+        };
         let bucket = store::bucket_id(&*view, name)?.ok_or_else(missing)?;
         let mut txn = transaction::read_only(view.clone(), bucket, now)?.ok_or_else(missing)?;
         let revision = txn.read_revision();
@@ -219,7 +242,10 @@ impl Backups {
         let (parts, taken) = mpsc::channel(PARTS_MAX);
         let (host, damage) = (self.group.host().clone(), self.group.follow_corruption());
         // A new copy of the data mends nothing that was copied before.
-        let is_sound = move || damage.borrow().is_none() && !damage.has_changed().unwrap_or(false);
+        let is_rescue = self.group.quarantine().is_some();
+        let is_sound = move || {
+            is_rescue || damage.borrow().is_none() && !damage.has_changed().unwrap_or(false)
+        };
         tokio::task::spawn_blocking(move || {
             match work(&mut |part| is_sound() && parts.blocking_send(part).is_ok()) {
                 Ok(_) if !is_sound() => {

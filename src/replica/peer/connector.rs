@@ -17,6 +17,7 @@ use reqwest::{Client, RequestBuilder};
 
 use super::addresses::Addresses;
 use super::identity::PeerIdentity;
+use super::link::{Link, Tcp};
 use super::member::NodeId;
 use crate::tls::{self, Keys, node_host, node_id};
 
@@ -42,6 +43,7 @@ pub struct Connector {
     pub identity: Arc<PeerIdentity>,
     /// The addresses of the members.
     pub addresses: Arc<Addresses>,
+    pub(crate) link: Box<dyn Link>,
     /// This node's certificate, and the CAs that it trusts. Without them, it speaks no TLS.
     tls: Option<Arc<Keys>>,
     /// The addresses at which nodes were asked whether they speak TLS, with the answers.
@@ -51,7 +53,13 @@ pub struct Connector {
 impl Connector {
     /// A connector that signs as this node, and knows no other yet.
     pub fn new(identity: Arc<PeerIdentity>, tls: Option<Arc<Keys>>) -> Self {
-        Connector { identity, addresses: Arc::default(), tls, tls_known: Mutex::default() }
+        Connector {
+            identity,
+            addresses: Arc::default(),
+            link: Box::new(Tcp),
+            tls,
+            tls_known: Mutex::default(),
+        }
     }
 
     /// Makes a client with connections of its own: HTTP/2 without negotiation, and no proxy from the environment.

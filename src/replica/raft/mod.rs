@@ -39,6 +39,7 @@
 //! | [`state_machine`] | applies committed entries; takes and installs snapshots |
 //! | [`applied`] | the position up to which the state is applied, stored in the state |
 //! | [`scrub_markers`] | log positions at which all members compare their state |
+//! | [`divergence`] | notices a leader that lacks an applied entry |
 //! | [`replacement`] | replaces the state of a damaged member |
 //! | [`compaction`] | decides when to take a snapshot, and how much of the log to keep |
 //! | [`feed`] | passes applied commands on to watches and live queries |
@@ -60,6 +61,7 @@
 mod applied;
 mod compaction;
 mod confirmation;
+mod divergence;
 mod election;
 mod errors;
 mod feed;
@@ -76,6 +78,8 @@ mod replication;
 mod round_trips;
 mod scrub_markers;
 mod shared_query;
+#[cfg(all(test, target_os = "linux"))]
+mod simulation;
 mod state_machine;
 mod status;
 #[cfg(test)]

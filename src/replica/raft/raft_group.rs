@@ -107,8 +107,12 @@ impl RaftGroup {
         tokio::spawn(IoTimer::pulse(Arc::downgrade(&pulse)));
         tokio::spawn(compaction::run(raft.clone(), compaction));
         let contact = Arc::new(LeaderContact::new(timing.election_timeout()));
-        let (addresses, silence) = (Arc::clone(&connector.addresses), timing.heartbeat_timeout());
-        let early_election = EarlyElection::start(raft.clone(), addresses, contact, silence);
+        let early_election = EarlyElection::start(
+            raft.clone(),
+            Arc::clone(&connector),
+            contact,
+            timing.heartbeat_timeout(),
+        );
         let snapshots = Arc::new(Receiver::new(incoming, state_machine.directory(), snapshot_pace));
         tokio::spawn(Arc::clone(&snapshots).clear_when_replicating(log.appended()));
         Ok(RaftGroup {
@@ -149,6 +153,7 @@ impl RaftGroup {
             raft: self.raft.clone(),
             log: self.log.clone(),
             candidacy: Arc::clone(&self.candidacy),
+            divergence: Arc::clone(&self.state_machine.divergence),
             heard: self.heard.clone(),
             applied: self.state_machine.applied(),
             reads: Arc::clone(&self.reads),
@@ -170,9 +175,20 @@ impl RaftGroup {
         self.traffic.total()
     }
 
-    #[cfg(test)]
-    pub(super) fn early_election(&self) -> &EarlyElection {
-        &self.early_election
+    /// Returns true while large entries arrive from a leader, however slowly.
+    pub fn is_receiving(&self) -> bool {
+        self.traffic.is_receiving()
+    }
+
+    /// Reports the evidence that this node has applied an entry which the leader lacks.
+    pub fn divergence(&self) -> watch::Receiver<Option<String>> {
+        self.state_machine.divergence.found.subscribe()
+    }
+
+    /// Stops leading in favour of a voter, even one that lacks the last entries, and stays out of the election.
+    pub async fn resign(&self, to: NodeId) -> Result<()> {
+        self.candidacy.abstain();
+        self.raft.trigger().transfer_leader(to).await.map_err(raft_failed)
     }
 
     /// Founds the cluster with these voters. One node does it, once in a cluster's life.
@@ -314,8 +330,22 @@ impl RaftGroup {
         self.raft.trigger().purge_log(upto).await.map_err(raft_failed)
     }
 
-    /// Stops Raft.
+    /// Returns true if the backup, or a follower that is receiving a snapshot, needs an entry up to this index.
+    pub fn holds_log(&self, index: u64) -> bool {
+        self.state_machine.compaction().oldest_hold().is_some_and(|after| after < index)
+    }
+
+    /// Purges the log up to an applied index, and replaces the checkpoint, which has older files.
+    pub async fn purge(&self, upto: u64) -> Result<()> {
+        compaction::take_snapshot(&self.raft, upto).await?;
+        self.state_machine.build_checkpoint().await?;
+        self.state_machine.compaction().force_purge(upto);
+        self.raft.trigger().purge_log(upto).await.map_err(raft_failed)
+    }
+
+    /// Stops Raft. From then on, this node counts for no quorum.
     pub async fn shutdown(&self) -> Result<()> {
+        self.pauses.send_replace(true);
         self.raft.shutdown().await.map_err(raft_failed)
     }
 }

@@ -1,11 +1,12 @@
 //! Marks: commands that change nothing. Each member keeps a view of its state at a mark, so all of them compare the same
 //! position of the log.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use kvdb_core::encoding;
 use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::Command;
+use kvdb_core::kv::{Command, SharedView};
 use openraft::errors::{ClientWriteError, RaftError};
 use tokio::sync::watch;
 
@@ -24,7 +25,7 @@ impl RaftGroup {
     }
 
     /// Appends an entry that has no effect, and returns its index; only on the leader.
-    pub(super) async fn append_nothing(&self) -> Result<u64> {
+    pub async fn append_nothing(&self) -> Result<u64> {
         self.append(Payload(encoding::encode(&Command::nothing())?.into())).await
     }
 
@@ -38,6 +39,12 @@ impl RaftGroup {
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to))) => Err(not_leader(&to)),
             Err(error) => Err(Error::Unknown(error.to_string())),
         }
+    }
+
+    /// Requests a view of the state at a coming index, without a mark. Returns the one that was requested before, if it was reached.
+    pub fn sample_at(&self, index: u64) -> Option<SharedView> {
+        self.state_machine.sample.0.store(index, Ordering::Relaxed);
+        self.state_machine.sample.1.lock().take()
     }
 
     /// Reports the state at each mark.

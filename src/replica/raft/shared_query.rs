@@ -12,12 +12,13 @@
 
 use std::future::Future;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::FutureExt;
 use kvdb_core::error::{Error, Result};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 /// If the current question is older than this, the next caller asks again for all that wait: the node that
 /// was asked may be dead.

@@ -53,6 +53,7 @@ use tokio::sync::watch;
 
 use super::applied::{Position, applied_entry, applied_index, read_applied};
 use super::compaction::Compaction;
+use super::divergence::{Divergence, record_term_change};
 use super::feed::{Applied, Feed};
 use super::io_timer::IoTimer;
 use super::types::{
@@ -88,6 +89,9 @@ pub struct StateMachine {
     compaction: Arc<Compaction>,
     apply_timer: Arc<IoTimer>,
     before_version: BeforeVersion,
+    pub(super) divergence: Arc<Divergence>,
+    /// The index at which a view is wanted, and then that view.
+    pub(super) sample: Arc<(AtomicU64, Mutex<Option<SharedView>>)>,
 }
 
 /// The state at a mark in the log.
@@ -121,7 +125,11 @@ impl StateMachine {
     /// Creates a state machine over the state on disk.
     pub fn new(state: Arc<State>, before_version: BeforeVersion) -> Result<Self> {
         let applied = applied_index(&*state.view())?;
+        let divergence = Arc::<Divergence>::default();
+        *divergence.applied.lock() = applied_entry(&*state.view())?;
         Ok(StateMachine {
+            divergence,
+            sample: Arc::new((u64::MAX.into(), Mutex::default())),
             state,
             applied: watch::Sender::new(applied),
             snapshot: Arc::default(),
@@ -240,7 +248,13 @@ impl StateMachine {
         for entry in entries {
             let id = entry.log_id();
             responses.push(match &entry.payload {
-                EntryPayload::Blank => Response(None),
+                EntryPayload::Blank => {
+                    // Each leader begins with such an entry.
+                    if let Some(last) = position.log_id {
+                        record_term_change(&mut batch, [last.into(), id.into()])?;
+                    }
+                    Response(None)
+                }
                 EntryPayload::Normal(_) if mutant::first(Mutant::ApplySkipsOne) => {
                     Response(Some(Outcome::Conflict))
                 }
@@ -286,6 +300,7 @@ impl StateMachine {
             self.publish(applied)?;
         }
         if let Some(log_id) = position.log_id {
+            *self.divergence.applied.lock() = Some(log_id.into());
             self.applied.send_replace(log_id.index());
         }
         Ok(responses)
@@ -342,7 +357,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let expected = BATCH_ENTRIES_MAX.min(1 + entries.size_hint().0);
             let (mut batch, mut responders, mut bytes) =
                 (Vec::with_capacity(expected), Vec::with_capacity(expected), 0);
-            let mut next = Some(first);
+            let (mut next, sampled) = (Some(first), self.sample.0.load(Ordering::Relaxed));
             while let Some(item) = next {
                 let (entry, responder) = item?;
                 bytes += entry_bytes(&entry);
@@ -351,7 +366,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 // Takes only the entries that are there: waiting for more would delay the answers.
                 let full = batch.len() >= BATCH_ENTRIES_MAX
                     || bytes >= BATCH_BYTES_MAX
-                    || batch.last().is_some_and(is_scrub_marker);
+                    || batch
+                        .last()
+                        .is_some_and(|last| is_scrub_marker(last) || last.log_id.index == sampled);
                 next = if full { None } else { entries.next().now_or_never().flatten() };
             }
             let apply = || self.apply_batch(&batch).map_err(io::Error::other);
@@ -359,6 +376,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let responses = if is_short { apply() } else { run_blocking(apply) }?;
             if let Some(last) = batch.last() {
                 self.compaction.applied(last.log_id.index, batch.len(), bytes);
+                if last.log_id.index == sampled {
+                    *self.sample.1.lock() = Some(self.state.view());
+                }
                 if is_scrub_marker(last) {
                     let marked = Marked { index: last.log_id.index, view: self.state.view() };
                     self.marked.send_replace(Some(marked));
@@ -401,6 +421,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         delete_in_background(replaced);
         self.feed.interrupt();
         self.compaction.snapshot_installed(last_index(meta));
+        *self.divergence.applied.lock() = meta.last_log_id.map(Into::into);
         self.applied.send_replace(last_index(meta));
         tracing::info!(target: LOG, last = ?meta.last_log_id, "snapshot installed");
         self.build_in_background();

@@ -81,7 +81,10 @@ impl RaftStatus {
                 ServerState::Learner => "learner",
                 ServerState::Shutdown => "shutdown",
             },
-            leader: newer.map(|(_, leader)| leader).or(metrics.current_leader),
+            leader: newer
+                .map(|(_, leader)| leader)
+                .or(metrics.current_leader)
+                .filter(|_| metrics.running_state.is_ok()),
             term: newer.map_or(metrics.current_term, |(term, _)| term),
             last_log_index: metrics.last_log_index.unwrap_or(0),
             // A new leader does not know yet how far the log is committed, but what it has applied is.

@@ -1,5 +1,6 @@
 //! A RocksDB database: its options, its errors, and its deletion.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
@@ -122,6 +123,8 @@ pub(super) struct Db {
     pub(super) idempotency_filter: IdempotencyFilter,
     pub(super) read_time: ReadTime,
     path: PathBuf,
+    /// Tells the directory from a copy that has taken its place.
+    pub(super) inode: Option<u64>,
     /// True if RocksDB made the last writes wait.
     was_waiting: AtomicBool,
     pub(super) compaction_limit: CompactionLimit,
@@ -169,6 +172,7 @@ impl Db {
             idempotency_filter: IdempotencyFilter::default(),
             read_time: ReadTime::default(),
             path: path.to_owned(),
+            inode: path.metadata().ok().map(|found| found.ino()),
             was_waiting: AtomicBool::new(false),
             compaction_limit: CompactionLimit::new(tuning.level_bytes()),
             space_waits: SpaceWaits::default(),

@@ -19,6 +19,8 @@ const VERSIONED: u8 = 4;
 const FORCED: &str = "FORCED";
 /// The mark of a directory whose state is damaged, with the reason.
 const DAMAGED: &str = "DAMAGED";
+/// The mark of a directory whose history contradicts the cluster's, with the evidence.
+const DIVERGED: &str = "DIVERGED";
 
 /// The node that a data directory belongs to. Another directory with the same node id but another `instance`
 /// belongs to another node: what that node voted for and acknowledged is not on this disk.
@@ -126,7 +128,21 @@ impl DataDir {
 
     /// The reason why the state counts as damaged, if it does.
     pub fn corruption(&self) -> Result<Option<String>> {
-        match fs::read_to_string(self.root.join(DAMAGED)) {
+        self.mark(DAMAGED)
+    }
+
+    /// The evidence that this directory has another history than the cluster, if it has.
+    pub fn divergence(&self) -> Result<Option<String>> {
+        self.mark(DIVERGED)
+    }
+
+    /// Notes such evidence, or removes it.
+    pub fn set_divergence(&self, why: Option<&str>) -> Result<()> {
+        self.set_mark(DIVERGED, why)
+    }
+
+    fn mark(&self, name: &str) -> Result<Option<String>> {
+        match fs::read_to_string(self.root.join(name)) {
             Ok(why) => Ok(Some(why)),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error.into()),

@@ -63,6 +63,36 @@ pub fn sweep_or_postpone(
     Ok(next)
 }
 
+/// Returns true if a row has expired, and is not deleted yet. Fails if that is because its trigger fails.
+pub fn has_backlog(txn: &Transaction) -> Result<bool> {
+    for pair in txn.merged(Table::Expiry, b"", None, false) {
+        let (name, Some(_)) = pair? else { continue };
+        match Row::expiring(&name)?.0 {
+            at if at <= txn.now() => return Ok(true),
+            at if at > txn.now() + POSTPONED_MS.1 => break,
+            _ if Row::is_postponed(&name) => {
+                return Err(Error::Conflict("keys have expired, but their trigger fails: see `kvdb logs`, and repair it first".to_owned()));
+            }
+            _ => {}
+        }
+    }
+    Ok(false)
+}
+
+/// Lists up to `limit` postponed keys for the next sweep. While a bucket's time stands still, they would never be due.
+pub fn retry_postponed(txn: &mut Transaction, limit: usize) -> Result<()> {
+    let [start, end] = [1, POSTPONED_MS.1 + 1].map(|ms| (txn.now() + ms).to_be_bytes());
+    let rows = txn.merged(Table::Expiry, &start, Some(&end), false);
+    let rows = rows.filter(|pair| {
+        pair.as_ref().map_or(true, |(name, row)| row.is_some() && Row::is_postponed(name))
+    });
+    for (name, _) in rows.take(limit).collect::<Result<Vec<_>>>()? {
+        txn.put_row(Row::postponed(txn.now(), &Row::expiring(&name)?.1), Some(Bytes::new()))?;
+        txn.put_row(Row { table: Table::Expiry, name }, None)?;
+    }
+    Ok(())
+}
+
 /// An expiry row's name and value, its time, and the row that it lists.
 type Due = (Bytes, Bytes, u64, Row);
 

@@ -390,3 +390,28 @@ fn abridged(text: &str, bytes_max: usize) -> String {
         false => format!("{}…", shortened(text, bytes_max - '…'.len_utf8())),
     }
 }
+
+/// Before a bucket's time is reset, makes the jobs due by the clock that are due now or have been taken. Returns true if more may remain.
+pub fn reset_times(txn: &mut Transaction, mut limit: usize) -> Result<bool> {
+    let (clock, now, page) = (txn.clock(), txn.now(), limit);
+    for prefix in txn.queue_prefixes()? {
+        let Some(name) = str::from_utf8(&prefix).ok().and_then(|own| own.strip_suffix(QUEUE))
+        else {
+            continue;
+        };
+        let (mut jobs, before) = (Jobs { txn, name }, limit);
+        let later = ListRange { start: jobs.due_by(clock).end, ..jobs.range("due", "") };
+        let found = jobs.txn.list(&later, page)?;
+        for (key, record) in &found {
+            let job = jobs.at(jobs.rest_of("due", key)?, &record.value)?;
+            if let Some(job) = job.filter(|job| job.due_time() <= now || job.attempt > 0) {
+                jobs.schedule(job, clock)?;
+                limit = limit.saturating_sub(1);
+            }
+        }
+        if limit == 0 || limit < before && found.len() == page {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}

@@ -35,6 +35,8 @@ pub(super) fn consume(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -
         Some(record) => serde_json::from_slice(&record.value).map_err(|_| foreign_key())?,
         None => Usage { used: 0.0, time: now },
     };
+    // After a reset of the bucket's time, a limit would never refill.
+    let last = if last.time > now.max(txn.now()) { Usage { used: 0.0, time: now } } else { last };
     let used = (last.used - now.saturating_sub(last.time) as f64 / ms_each).clamp(0.0, size);
     let (remaining, used) = ((size - used + SLACK) as u64, used + cost as f64);
     if cost > remaining {

@@ -35,4 +35,6 @@ pub use model::{DECLARED_PREFIX, Job, JobId, Paused, Response, Scheduler, Send, 
 pub use repeat::check_steps;
 pub use request::{Request, RequestSpec};
 pub use spec::{DeclaredJob, JobInfo, JobSpec, Json, ResponseSpec};
-pub use table::{Due, find_inconsistency, first_in_queue, in_order, is_script_lane, list, read};
+pub use table::{
+    Due, find_inconsistency, first_in_queue, in_order, is_script_lane, list, read, reset_times,
+};

@@ -117,6 +117,29 @@ pub fn in_order(txn: &Transaction) -> Result<Vec<JobId>> {
     Ok(jobs.into_iter().map(|(_, id)| id).collect())
 }
 
+/// Before a bucket's time is reset, brings back the repetitions and retries that were planned by that time. Returns true if more may remain.
+pub fn reset_times(txn: &mut Transaction, limit: usize) -> Result<bool> {
+    const RETRY_MS_MAX: u64 = 86_400_000;
+    let (clock, now) = (txn.clock(), txn.now());
+    let reset = |(id, old): (JobId, Job)| {
+        let next = |after| old.repeat.as_ref()?.next(after, after).ok();
+        let wake = match old.attempts {
+            0 => next(clock).filter(|due| *due < old.wake && Some(old.wake) <= next(now))?,
+            _ => (old.wake > clock + RETRY_MS_MAX).then_some(clock)?,
+        };
+        Some((id, Job { due: old.due.min(wake), wake, ..old.clone() }, old))
+    };
+    let changed = list(txn, b"", b"").filter_map(|job| job.map(reset).transpose());
+    let changed: Vec<_> = changed.take(limit).collect::<Result<_>>()?;
+    for (id, new, old) in &changed {
+        if txn.is_half_full() {
+            return Ok(true);
+        }
+        update(txn, id, Some(old), Some(new.clone()))?;
+    }
+    Ok(changed.len() == limit)
+}
+
 /// Replaces a job's row and its due row. The job keeps its place in its queue.
 pub(super) fn update(
     txn: &mut Transaction,

@@ -106,6 +106,11 @@ impl Overlay {
         self.commands.push_back(Proposed { id, writes, delta });
     }
 
+    /// Notes that the newest command sets the bucket's time back.
+    pub fn reset_time(&mut self, now: u64) {
+        (self.now, self.setup) = (now, None);
+    }
+
     /// Notes that the newest command changes the bucket's placement.
     pub fn note_placing(&mut self) {
         self.placing = Some(self.head());

@@ -33,7 +33,7 @@ pub struct Wake {
 
 impl Wake {
     pub(super) fn of(effect: &Effect) -> Self {
-        let all = matches!(effect, Effect::Place(_));
+        let all = matches!(effect, Effect::Place(_) | Effect::ResetTime(_));
         Wake {
             sweep_at: first_expiry(effect),
             jobs: NextDue::of(effect),

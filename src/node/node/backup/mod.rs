@@ -65,8 +65,16 @@ pub(super) fn start(node: &Node, config: &Config) -> Result<()> {
     let keys = Arc::new(Keys::load(config.backup_key_file.as_deref())?);
     let saved = std::fs::read(node.0.stored_identity.data.backup_record()).unwrap_or_default();
     let since = node.0.host.clock.now_ms();
-    let mut record = BackupRecord { place: place.clone(), since, ..BackupRecord::default() };
-    record.merge(&serde_json::from_slice(&saved).unwrap_or_default(), since);
+    let saved @ BackupRecord { seen_at, prunes_from, .. } =
+        serde_json::from_slice(&saved).unwrap_or_default();
+    let mut record = BackupRecord {
+        place: place.clone(),
+        since,
+        seen_at,
+        prunes_from,
+        ..BackupRecord::default()
+    };
+    record.merge(&saved, since);
     *node.0.backup.lock() = Some(record);
     let tasks = node.group().runner(Backup {
         node: node.clone(),
@@ -229,6 +237,7 @@ impl Backup {
     /// Updates the hold on the log. Saves the record from time to time, and at once after the first success.
     async fn save(&self, saved: &mut Option<(Instant, bool)>) -> Next {
         self.update_hold();
+        self.prunable_before();
         let (text, has_worked) =
             self.record(|record| (serde_json::to_vec(record), record.complete_at.is_some()));
         if saved
@@ -293,11 +302,17 @@ impl Backup {
         });
     }
 
+    /// Notes the time. Returns the one before which the backup has expired, unless the clock has jumped.
+    fn prunable_before(&self) -> Option<u64> {
+        let (now, keep_ms) = (self.now(), self.keep_days.saturating_mul(DAY_MS));
+        self.record(|record| record.note_time(now, keep_ms)).then(|| now.saturating_sub(keep_ms))
+    }
+
     async fn prune(&self) -> Next {
+        let Some(since) = self.prunable_before() else { return Next::Interval };
         let pruned = async {
             let _alone = self.reading.lock().await;
             let (store, cluster) = self.open().await?;
-            let since = self.now().saturating_sub(self.keep_days.saturating_mul(DAY_MS));
             let mut verifier = Verifier::new(&store, READ_BYTES_PER_SECOND, &|_| ());
             let pruned = prune(
                 &store,

@@ -53,6 +53,9 @@ impl Node {
         let warnings = self.0.warnings.lock().clone();
         Condition {
             is_reported: true,
+            quarantine: group.quarantine().cloned(),
+            is_receiving: Some(raft.is_receiving()),
+            peer_certificate_ends: kvdb_replica::metrics::peer_certificate_ends(),
             is_stopping: self.is_stopping(),
             is_behind: !self.0.caught_up.load(Ordering::Relaxed) || group.is_behind(),
             disk_is_full: group.disk_is_full() || group.space_wait().is_some(),

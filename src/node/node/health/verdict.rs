@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 
 use kvdb_core::api::{BackupStatus, DataState, Health, HealthReason};
+use kvdb_core::mutant::{self, Mutant};
 use kvdb_replica::peer::NodeId;
 use kvdb_replica::raft::LAG_MAX;
 
@@ -14,12 +15,13 @@ const CERTIFICATE_SECONDS: u64 = 14 * 86_400;
 const BACKUP_AGE_SECONDS: u64 = 1800;
 /// Typical sync time from which a disk is reported as slow.
 const SLOW_SYNC_MS: u64 = 400;
+const EXPIRED: &str = "has an expired peer certificate, so it cannot reconnect: renew it";
 
 /// The consequence of a problem, from mild to severe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Effect {
     NeedsAttention,
-    /// The members do not all reach each other.
+    /// The members do not all reach each other, or do not agree.
     Splits,
     /// The member stores entries, but must not lead.
     CannotLead,
@@ -29,7 +31,7 @@ enum Effect {
 }
 
 /// The kinds of reasons, for the metrics.
-pub const KINDS: [&str; 20] = [
+pub const KINDS: [&str; 22] = [
     "no_quorum",
     "disks_full",
     "silent",
@@ -50,6 +52,8 @@ pub const KINDS: [&str; 20] = [
     "disk_slow",
     "distance",
     "bucket_closed",
+    "quarantined",
+    "replicas_differ",
 ];
 
 struct Problem {
@@ -76,8 +80,7 @@ pub(super) struct Member {
 impl Member {
     fn problems(&self, now_seconds: u64) -> Vec<Problem> {
         use Effect::{CannotLead, CannotStore, NeedsAttention};
-        let (id, About { condition, data, certificate_ends, progress, .. }) =
-            (self.id, &self.about);
+        let (id, About { condition, data, certificate_ends, .. }) = (self.id, &self.about);
         let problem = |effect, kind, text: &str| {
             // No quorum depends on a learner.
             let effect = if self.is_voter { effect } else { NeedsAttention };
@@ -90,8 +93,11 @@ impl Member {
                 "does not respond: start it, or check the network; if it has lost its data, see docs/guides/recovery.md",
             )];
         }
-        let receives =
-            progress.iter().any(|work| work.task.starts_with(kvdb_core::progress::SNAPSHOT));
+        if let Some(why) = &condition.quarantine {
+            return vec![problem(CannotStore, "quarantined", &format!("is quarantined: {why}"))];
+        }
+        let (receives, has_expired) =
+            (self.about.receives_snapshot(), self.has_expired(now_seconds));
         let is_behind = condition.is_behind || self.lag > Some(LAG_MAX);
         let why_behind = match (receives, is_behind) {
             (true, _) => "is catching up from a snapshot: wait",
@@ -108,7 +114,12 @@ impl Member {
                 "lost_entries",
                 "has lost log entries: replace it",
             ),
-            (condition.disk_is_full, CannotStore, "disk_full", "has a full disk: free space on it"),
+            (
+                condition.disk_is_full,
+                CannotStore,
+                "disk_full",
+                "has a full disk: free space on it, or inodes",
+            ),
             (is(DataState::Renewing), CannotStore, "resyncing", "is being resynced: wait"),
             (receives || is_behind || self.failed_probe, CannotStore, "behind", why_behind),
             (
@@ -124,8 +135,9 @@ impl Member {
                 "disk_low",
                 "is low on disk space: free some, or enlarge the disk",
             ),
+            (has_expired, CannotStore, "certificate", EXPIRED),
             (
-                expires,
+                expires && !has_expired,
                 NeedsAttention,
                 "certificate",
                 "has a certificate that expires within 14 days, or has expired: renew it",
@@ -141,6 +153,11 @@ impl Member {
         let found = found.map(|(_, effect, kind, text)| problem(effect, kind, text));
         let disk = self.disk_speed().map(|(effect, kind, text)| problem(effect, kind, &text));
         disk.into_iter().chain(found).chain(self.warnings()).collect()
+    }
+
+    fn has_expired(&self, now_seconds: u64) -> bool {
+        !self.is_silent
+            && self.about.condition.peer_certificate_ends.is_some_and(|end| end < now_seconds)
     }
 
     fn disk_speed(&self) -> Option<(Effect, &'static str, String)> {
@@ -192,7 +209,7 @@ pub(super) struct Facts {
 
 impl Facts {
     pub(super) fn verdict(&self) -> Health {
-        let problems = self.problems();
+        let problems = if mutant::is(Mutant::AlwaysHealthy) { Vec::new() } else { self.problems() };
         let [healthy, attention, degraded, unavailable] = Health::STATES;
         let state = problems.first().map_or(healthy, |worst| match worst.effect {
             Effect::NeedsAttention => attention,
@@ -215,6 +232,11 @@ impl Facts {
     /// Fails with the reasons unless writes would continue without a member.
     pub(super) fn check_stop(&self, id: NodeId) -> Result<(), String> {
         self.writes.clone().map_err(|why| why.to_string())?;
+        if let Some(Member { id, .. }) =
+            self.members.iter().find(|own| own.id == id && own.has_expired(self.now_seconds))
+        {
+            return Err(format!("node {id} {EXPIRED}"));
+        }
         let problems = self.problems();
         if self.leaders(&problems, Some(id)).next().is_some() {
             return Ok(());
@@ -294,6 +316,10 @@ impl Facts {
                 self.excess_distance()
                     .map(|message| of_cluster(Effect::NeedsAttention, "distance", message)),
             )
+            .chain(
+                self.difference()
+                    .map(|message| of_cluster(Effect::Splits, "replicas_differ", message)),
+            )
             .chain(self.closed_buckets.iter().map(|message| {
                 of_cluster(Effect::NeedsAttention, "bucket_closed", message.clone())
             }))
@@ -301,6 +327,19 @@ impl Facts {
             .collect();
         problems.sort_by_key(|problem| Reverse(problem.effect));
         problems
+    }
+
+    /// Describes two members whose digests differ at the last index for which both have one, unless a scrub has found the cause.
+    fn difference(&self) -> Option<String> {
+        let is_known =
+            |own: &Member| matches!(own.about.data, Some(DataState::Damaged | DataState::Renewing));
+        let members = || self.members.iter().filter(|own| !own.is_silent && !is_known(own));
+        members().flat_map(|one| members().map(move |other| (one, other))).find_map(|(one, other)| {
+            let (index, digest) = one.about.digests.iter().rfind(|(index, _)| other.about.digests.contains_key(index))?;
+            (other.about.digests.get(index) != Some(digest)).then(|| {
+                format!("nodes {} and {} have different data at entry {index}: run `kvdb cluster check`", one.id, other.id)
+            })
+        })
     }
 
     /// Describes the longest round trip between two voters, if it is too long.

@@ -87,6 +87,11 @@ impl Compaction {
         self.update(|plan| plan.holds.hold_for_backup(after));
     }
 
+    /// The last entry that no hold needs; `None` without holds.
+    pub(super) fn oldest_hold(&self) -> Option<u64> {
+        self.plan().holds.oldest()
+    }
+
     /// Notes that an operator purges the log up to an index.
     pub(super) fn force_purge(&self, upto: u64) {
         self.plan().holds.purge(upto, HoldLimit::Operator);

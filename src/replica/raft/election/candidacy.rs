@@ -27,6 +27,7 @@ pub(in crate::raft) struct Candidacy {
     asked: Mutex<BTreeMap<NodeId, Arc<()>>>,
     conceded: Mutex<Option<(Term, Instant)>>,
     handed_over: Mutex<Option<(Term, Instant)>>,
+    resigned_at: Mutex<Option<Instant>>,
 }
 
 impl Candidacy {
@@ -37,6 +38,7 @@ impl Candidacy {
             asked: Mutex::default(),
             conceded: Mutex::default(),
             handed_over: Mutex::default(),
+            resigned_at: Mutex::default(),
         }
     }
 
@@ -64,6 +66,11 @@ impl Candidacy {
         *self.handed_over.lock() = term.map(|term| (term, Instant::now()));
     }
 
+    /// Leaves the next election to the others. A leader that has resigned has the longest log, and would win it.
+    pub(in crate::raft) fn abstain(&self) {
+        *self.resigned_at.lock() = Some(Instant::now());
+    }
+
     /// Returns true if a pre-vote for a term, which took `round_trip`, must not lead to an election yet.
     pub(in crate::raft) fn must_wait(&self, term: Term, round_trip: Duration) -> bool {
         let vote = self.votes.last();
@@ -73,6 +80,7 @@ impl Candidacy {
             event.is_some_and(|(of, at)| of == term && at.elapsed() < time)
         };
         vote.is_some_and(|(ended, _)| ended.elapsed() < wait)
+            || self.resigned_at.lock().is_some_and(|at| at.elapsed() < 3 * HANDOVER_TIME)
             || is_recent(*self.conceded.lock(), wait)
             || is_recent(*self.handed_over.lock(), HANDOVER_TIME)
     }

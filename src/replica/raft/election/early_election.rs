@@ -30,19 +30,19 @@
 //!   that is well. openraft would restore the forgotten lease only with the next vote, and until then grant
 //!   pre-votes against that leader. [`LeaderContact::has_returned`] refuses them meanwhile.
 
-use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use kvdb_core::mutant::{self, Mutant};
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::TransferLeaderRequest;
-use tokio::net::{TcpStream, ToSocketAddrs};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::leader_contact::LeaderContact;
-use crate::peer::Addresses;
+use crate::peer::{Connector, Link};
 use crate::raft::state_machine::StateMachine;
 use crate::raft::types::{NodeId, Raft, Vote};
 
@@ -77,7 +77,7 @@ impl EarlyElection {
     /// process has ended must also be silent for `heartbeat_timeout`.
     pub(in crate::raft) fn start(
         raft: Raft<StateMachine>,
-        addresses: Arc<Addresses>,
+        connector: Arc<Connector>,
         contact: Arc<LeaderContact>,
         heartbeat_timeout: Duration,
     ) -> Self {
@@ -99,10 +99,18 @@ impl EarlyElection {
                 let (silence, vote) = (Silence::since(&contact, count), current_vote(&raft));
                 // Resolved once and apart from the attempts, which a slow lookup would fail.
                 let address =
-                    tokio::time::timeout(CONNECT_TIMEOUT, addresses.resolve(leader)).await;
+                    tokio::time::timeout(CONNECT_TIMEOUT, connector.addresses.resolve(leader))
+                        .await;
                 let address = address.ok().and_then(|found| found.ok()).unwrap_or_default();
-                if forget_if_ended(&raft, &silence, heartbeat_timeout, vote, (leader, &address))
-                    .await
+                if forget_if_ended(
+                    &raft,
+                    &silence,
+                    heartbeat_timeout,
+                    vote,
+                    (leader, &address),
+                    &*connector.link,
+                )
+                .await
                 {
                     suspicions.confirmed = Some(count);
                     request_votes(&raft, silence, vote, Some(leader)).await;
@@ -153,7 +161,7 @@ impl Suspicions {
                 Ok(Ok(())) => *self.ends.borrow_and_update(),
                 Err(_) if contact.count() != count || self.confirmed == Some(count) => None,
                 // A process that waits for its disk can be silent for long before its port closes, so one check is not enough.
-                Err(_) if contact.is_within_lease() => {
+                Err(_) if contact.is_within_lease() && !mutant::is(Mutant::SilenceUnchecked) => {
                     let leader = raft.server_metrics().borrow_watched().current_leader;
                     leader.map(|leader| (leader, count))
                 }
@@ -202,16 +210,17 @@ async fn forget_if_ended(
     heartbeat_timeout: Duration,
     vote: Vote,
     (leader, address): (NodeId, &[SocketAddr]),
+    link: &dyn Link,
 ) -> bool {
     let metrics = raft.server_metrics().borrow_watched().clone();
     if leader == metrics.id || metrics.current_leader != Some(leader) {
         return false;
     }
-    if !has_ended(address).await || !silence.reaches(heartbeat_timeout).await {
+    if !has_ended(link, address).await || !silence.reaches(heartbeat_timeout).await {
         return false;
     }
     // Tried again now that a heartbeat is missing: the process may have restarted meanwhile.
-    if !refuses(address).await {
+    if !refuses(link, address).await {
         return false;
     }
     tracing::info!(target: "kvdb::raft::vacancy", leader, "the leader's process is gone");
@@ -247,7 +256,8 @@ async fn request_votes(
         if state == ServerState::Leader || !silence.lasts() {
             return;
         }
-        let is_under_way = vote != last_vote;
+        let is_under_way = vote != last_vote
+            || state == ServerState::Candidate && mutant::is(Mutant::SplitVoteWaits);
         last_vote = vote;
         // openraft ignores this on a learner. An error means that Raft has stopped.
         if !is_under_way && raft.trigger().elect(true).await.is_err() {
@@ -268,10 +278,10 @@ fn turns(raft: &Raft<StateMachine>, ended: Option<NodeId>) -> (u32, u32) {
 }
 
 /// Returns true if no process listens on an address any more.
-async fn has_ended(addr: impl ToSocketAddrs + Copy) -> bool {
+async fn has_ended(link: &dyn Link, address: &[SocketAddr]) -> bool {
     let mut refusals = 0;
     for _ in 0..ATTEMPTS_MAX {
-        refusals = if refuses(addr).await { refusals + 1 } else { 0 };
+        refusals = if refuses(link, address).await { refusals + 1 } else { 0 };
         if refusals == REFUSALS {
             return true;
         }
@@ -280,13 +290,6 @@ async fn has_ended(addr: impl ToSocketAddrs + Copy) -> bool {
     false
 }
 
-/// Returns true if the machine refuses a connection. A timeout or another error proves nothing.
-async fn refuses(addr: impl ToSocketAddrs) -> bool {
-    match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(addr)).await {
-        Ok(Err(error)) => error.kind() == ErrorKind::ConnectionRefused,
-        Ok(Ok(_)) | Err(_) => false,
-    }
+async fn refuses(link: &dyn Link, address: &[SocketAddr]) -> bool {
+    tokio::time::timeout(CONNECT_TIMEOUT, link.refuses(address)).await.unwrap_or(false)
 }
-
-#[cfg(test)]
-mod tests;

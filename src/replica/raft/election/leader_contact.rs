@@ -1,9 +1,10 @@
 //! Notes when this node last had contact with its leader, and restores the lease of a leader that returns.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::raft::types::Vote;
 

@@ -82,7 +82,7 @@ impl Dependents {
         let bucket = in_bucket(command.bucket);
         match command.effect {
             _ if self.all.range(bucket.clone()).next().is_none() => return,
-            Effect::DeleteBucket { .. } | Effect::Place(_) => {
+            Effect::DeleteBucket { .. } | Effect::Place(_) | Effect::ResetTime(_) => {
                 return self.all.range(bucket).for_each(|(_, signal)| signal.raise());
             }
             Effect::Sweep(_) if mutant::is(Mutant::LiveIgnoresExpiry) => return,

@@ -17,7 +17,14 @@ use crate::raft::wire::{Entry, LogId};
 /// Maximum size of a buffer that is kept for the next frame.
 const BUFFER_BYTES_MAX: usize = 1 << 20;
 
+/// The position and the header of a frame.
+pub(super) type FrameStart = (u64, [u8; FRAME_HEADER_BYTES]);
+
 pub(super) struct LogContents {
+    /// The last frame that was synced.
+    pub(super) last_frame: Option<FrameStart>,
+    /// True if the next frame must begin a new file.
+    pub(super) erases: bool,
     pub(super) head: Head,
     pub(super) entries: Entries,
     /// Oldest first.
@@ -45,7 +52,7 @@ struct WrittenSegment {
 }
 
 /// A frame for the writer to write and sync.
-pub(super) struct Batch {
+pub(in crate::raft) struct Batch {
     pub(super) frame: Vec<u8>,
     pub(super) position: u64,
     /// The position after the frame.
@@ -54,6 +61,8 @@ pub(super) struct Batch {
     pub(super) new_segment: Option<(u64, Head)>,
     pub(super) callbacks: Vec<IOFlushed>,
     pub(super) has_callbacks: bool,
+    /// If the earlier files must not be used again, the last index of the log.
+    pub(super) erases: Option<u64>,
     newest: Option<u64>,
     /// Entries up to this index are purged once the frame is on disk.
     purged: Option<u64>,
@@ -63,6 +72,8 @@ impl LogContents {
     /// An empty log: a new one, or one that recovery replays records into.
     pub(super) fn new(options: Options) -> Self {
         LogContents {
+            last_frame: None,
+            erases: false,
             head: Head::default(),
             entries: Entries::new(options.cache_bytes as u64),
             segments: Vec::new(),
@@ -205,6 +216,10 @@ impl LogContents {
         self.end - self.segments.first().map_or(0, |oldest| oldest.segment.start)
     }
 
+    pub(super) fn segments(&self) -> Vec<Segment> {
+        self.segments.iter().map(|own| own.segment.clone()).collect()
+    }
+
     pub(super) fn end(&self) -> u64 {
         self.end
     }
@@ -228,8 +243,10 @@ impl LogContents {
         }
         let next = frame::begin(std::mem::take(&mut self.buffer));
         let frame = std::mem::replace(&mut self.frame, next);
-        let new_segment =
-            self.needs_new_segment(frame.len()).then_some((self.end, self.head_before_frame));
+        let erases =
+            std::mem::take(&mut self.erases).then(|| self.head.last.map_or(0, |last| last.index));
+        let new_segment = (erases.is_some() || self.needs_new_segment(frame.len()))
+            .then_some((self.end, self.head_before_frame));
         let start_bytes = if new_segment.is_some() { SEGMENT_START_BYTES } else { 0 };
         let position = self.end + start_bytes;
         self.entries.set_frame_position(position);
@@ -240,6 +257,7 @@ impl LogContents {
             position,
             end: self.end,
             new_segment,
+            erases,
             has_callbacks: self.has_callbacks(),
             callbacks: std::mem::take(&mut self.callbacks),
             newest: self.frame_newest.take(),
@@ -264,6 +282,13 @@ impl LogContents {
         self.entries.frame_synced();
         if let Some(newest) = self.segments.last_mut() {
             newest.newest = newest.newest.max(batch.newest);
+        }
+        if batch.erases.is_some() {
+            // A truncated entry beyond the end would keep its segment until the log has grown that far.
+            self.segments.iter_mut().for_each(|own| own.newest = own.newest.min(batch.erases));
+        }
+        if batch.end > batch.position {
+            self.last_frame = batch.frame.first_chunk().map(|header| (batch.position, *header));
         }
         if batch.frame.capacity() <= BUFFER_BYTES_MAX {
             self.buffer = batch.frame;

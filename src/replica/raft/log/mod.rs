@@ -55,9 +55,12 @@
 
 mod codec;
 mod contents;
+mod disk;
 mod entries;
 mod frame;
 mod history;
+#[cfg(test)]
+pub(super) mod lossy_disk;
 mod raft_storage;
 mod recovery;
 mod segment;
@@ -66,8 +69,10 @@ mod store;
 mod synced_position;
 #[cfg(test)]
 mod tests;
-mod writer;
+pub(super) mod writer;
 
+#[cfg(test)]
+pub(super) use self::contents::Batch;
 pub use self::history::{LogRange, LoggedCommand};
 pub use self::store::LogStore;
 

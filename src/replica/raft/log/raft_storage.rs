@@ -135,6 +135,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             Ok(())
         };
         self.write(save).map_err(io::Error::other)?;
+        if mutant::is(Mutant::VoteUnsynced) {
+            return Ok(());
+        }
         synced.await.map_err(|_| closed())?
     }
 

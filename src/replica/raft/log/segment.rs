@@ -19,9 +19,8 @@
 //!   where the next one begins.
 //! - Spares hold nothing that is needed. Losing them costs only time.
 
-use std::fs::{self, File, OpenOptions, TryLockError};
+use std::fs::TryLockError;
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -30,6 +29,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::RAFT_LOG;
 use super::codec::{self, Head, Record};
+use super::disk::{Disk, DiskFile};
 use super::frame::{self, FRAME_HEADER_BYTES};
 use crate::storage::Space;
 
@@ -59,15 +59,27 @@ pub(super) struct Segment {
     pub(super) start: u64,
     /// The seed of its frames' checksums.
     pub(super) nonce: u64,
-    file: Arc<File>,
+    pub(super) path: PathBuf,
+    file: Arc<dyn DiskFile>,
 }
 
 impl Segment {
     /// Reads bytes at a position of the log.
     pub(super) fn read(&self, position: u64, length: usize) -> io::Result<Vec<u8>> {
-        let mut bytes = vec![0; length];
-        self.file.read_exact_at(&mut bytes, position - self.start)?;
-        Ok(bytes)
+        self.file.read(position - self.start, length as u64)
+    }
+
+    /// Returns true if a restart would not find the file, or not these bytes at a position of the log.
+    pub(super) fn lacks(&self, position: u64, expected: &[u8]) -> bool {
+        self.file.has_left(&self.path)
+            || match self.read(position, expected.len()) {
+                Ok(found) => found != expected,
+                Err(error) => error.kind() == io::ErrorKind::UnexpectedEof,
+            }
+    }
+
+    pub(super) fn is_lost(&self) -> bool {
+        self.lacks(self.start, &preamble(self.start, self.nonce))
     }
 }
 
@@ -91,7 +103,7 @@ impl ActiveSegment {
         if end > self.file_bytes {
             self.grow(end.next_multiple_of(STEP_BYTES).min(self.segment_bytes.max(end)))?;
         }
-        Ok(self.segment.file.write_all_at(frame, at)?)
+        Ok(self.segment.file.write(at, frame)?)
     }
 
     /// Appends zeros up to a length. In small pieces, because the kernel keeps a large write as one piece of
@@ -100,7 +112,7 @@ impl ActiveSegment {
         while self.file_bytes < length {
             let piece = (PIECE_BYTES - self.file_bytes % PIECE_BYTES).min(length - self.file_bytes);
             let zeros = ZEROS.get(..usize::try_from(piece).unwrap_or(0)).unwrap_or(&ZEROS);
-            self.segment.file.write_all_at(zeros, self.file_bytes)?;
+            self.segment.file.write(self.file_bytes, zeros)?;
             self.file_bytes += zeros.len() as u64;
         }
         Ok(())
@@ -108,38 +120,40 @@ impl ActiveSegment {
 
     /// Writes bytes at a position of the log where the same bytes are already.
     pub(super) fn rewrite(&self, bytes: &[u8], position: u64) -> io::Result<()> {
-        self.segment.file.write_all_at(bytes, position - self.segment.start)
+        self.segment.file.write(position - self.segment.start, bytes)
     }
 
     pub(super) fn sync(&self) -> io::Result<()> {
-        self.segment.file.sync_data()
+        self.segment.file.sync()
     }
 }
 
 /// The directory of the segments and spares.
 #[derive(Debug)]
 pub(super) struct SegmentDir {
+    disk: Arc<dyn Disk>,
     dir: PathBuf,
     segment_bytes: u64,
     spares: Vec<PathBuf>,
+    /// The files of segments before this position are deleted instead of being kept.
+    erased_before: u64,
     /// Locks the log against other processes.
-    _lock: File,
+    _lock: Arc<dyn DiskFile>,
 }
 
 impl SegmentDir {
     /// Opens a directory and returns the positions of its segments, oldest first.
-    pub(super) fn open(dir: &Path, segment_bytes: u64) -> Result<(SegmentDir, Vec<u64>)> {
-        let lock = lock(dir)?;
+    pub(super) fn open(
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        segment_bytes: u64,
+    ) -> Result<(SegmentDir, Vec<u64>)> {
+        let lock = lock(&*disk, dir)?;
         // A file that was renamed just before a crash may not have its new name on disk yet. Nothing may rely
         // on the name before that.
-        File::open(dir)?.sync_all()?;
+        disk.sync_dir(dir)?;
         let (mut starts, mut spares) = (Vec::new(), Vec::new());
-        for entry in fs::read_dir(dir)? {
-            let entry = entry?;
-            if !entry.file_type()?.is_file() {
-                continue;
-            }
-            let path = entry.path();
+        for (path, _) in disk.list(dir)?.into_iter().filter(|(_, is_file)| *is_file) {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             if let Some(start) = name.strip_suffix(SEGMENT_SUFFIX) {
                 let number = start.parse().map_err(|_| Error::corrupt(RAFT_LOG, path.display()))?;
@@ -150,7 +164,7 @@ impl SegmentDir {
         }
         starts.sort_unstable();
         let dir = dir.to_owned();
-        Ok((SegmentDir { dir, segment_bytes, spares, _lock: lock }, starts))
+        Ok((SegmentDir { disk, dir, segment_bytes, spares, erased_before: 0, _lock: lock }, starts))
     }
 
     /// The path of the segment that begins at a position.
@@ -161,18 +175,17 @@ impl SegmentDir {
     /// Opens a segment and reads all of it.
     pub(super) fn read(&self, start: u64) -> Result<(Segment, Vec<u8>)> {
         let path = self.path(start);
-        let file = OpenOptions::new().read(true).write(true).open(&path)?;
-        let mut bytes = vec![0; usize::try_from(file.metadata()?.len()).map_err(io::Error::other)?];
-        file.read_exact_at(&mut bytes, 0)?;
+        let file = self.disk.open(&path, false)?;
+        let bytes = file.read(0, file.size()?)?;
         let nonce = nonce(&bytes, start).ok_or_else(|| {
             Error::corrupt(RAFT_LOG, format!("{} does not begin as a segment", path.display()))
         })?;
-        Ok((Segment { start, nonce, file: Arc::new(file) }, bytes))
+        Ok((Segment { start, nonce, path, file }, bytes))
     }
 
     /// Prepares the newest segment for more frames.
     pub(super) fn activate(&self, segment: Segment) -> io::Result<ActiveSegment> {
-        let file_bytes = segment.file.metadata()?.len();
+        let file_bytes = segment.file.size()?;
         Ok(ActiveSegment { segment, file_bytes, segment_bytes: self.segment_bytes })
     }
 
@@ -181,49 +194,54 @@ impl SegmentDir {
     pub(super) fn begin(&mut self, start: u64, head: Head) -> Result<ActiveSegment> {
         let new = || self.dir.join(format!("{SPARE_PREFIX}new"));
         let spare = self.spares.last().cloned().unwrap_or_else(new);
-        let file =
-            OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&spare)?;
-        if file.metadata()?.len() > self.segment_bytes {
-            file.set_len(self.segment_bytes)?;
+        let file = self.disk.open(&spare, true)?;
+        if file.size()? > self.segment_bytes {
+            file.resize(self.segment_bytes)?;
         }
         let nonce = draw_nonce()?;
-        file.write_all_at(&preamble(start, nonce), 0)?;
-        let mut active = self.activate(Segment { start, nonce, file: Arc::new(file) })?;
+        file.write(0, &preamble(start, nonce))?;
+        let mut active = self.activate(Segment { start, nonce, path: self.path(start), file })?;
         let mut first = frame::begin(Vec::new());
         codec::encode(&Record::Head(head), &mut first)?;
         active.write(&mut first, start + PREAMBLE_BYTES as u64)?;
-        active.segment.file.sync_all()?;
-        fs::rename(&spare, self.path(start))?;
+        active.sync()?;
+        self.disk.rename(&spare, &self.path(start))?;
         self.spares.pop();
         self.sync_dir()?;
         Ok(active)
+    }
+
+    /// Deletes the spares, and makes none from the segments before a position: they hold old values.
+    pub(super) fn erase_before(&mut self, position: u64) -> io::Result<()> {
+        self.erased_before = position;
+        self.spares.drain(..).try_for_each(|spare| self.disk.remove(&spare))
     }
 
     /// Keeps the file of an unused segment as a spare, or deletes it. Syncs each time: if a crash kept this
     /// segment and lost a newer one, the log would have a hole.
     pub(super) fn release(&mut self, segment: &Segment) -> io::Result<()> {
         let path = self.path(segment.start);
-        let is_larger = segment.file.metadata()?.len() > self.segment_bytes;
+        let is_larger = segment.file.size()? > self.segment_bytes;
         let has_space = Space::of(&self.dir).is_ok_and(|disk| disk.free >= SPARES_BYTES);
         let spares_max = if has_space { SPARES_MAX } else { SPARES_FEW };
-        if self.spares.len() < spares_max && !is_larger {
+        if self.spares.len() < spares_max && !is_larger && segment.start >= self.erased_before {
             let spare = self.dir.join(format!("{SPARE_PREFIX}{:020}", segment.start));
-            fs::rename(path, &spare)?;
+            self.disk.rename(&path, &spare)?;
             self.spares.push(spare);
         } else {
-            fs::remove_file(path)?;
+            self.disk.remove(&path)?;
         }
         self.sync_dir()
     }
 
     fn sync_dir(&self) -> io::Result<()> {
-        File::open(&self.dir)?.sync_all()
+        self.disk.sync_dir(&self.dir)
     }
 }
 
-fn lock(dir: &Path) -> Result<File> {
-    let lock = File::create(dir.join("LOCK"))?;
-    match lock.try_lock() {
+fn lock(disk: &dyn Disk, dir: &Path) -> Result<Arc<dyn DiskFile>> {
+    let lock = disk.open(&dir.join("LOCK"), true)?;
+    match lock.lock() {
         Ok(()) => Ok(lock),
         Err(TryLockError::WouldBlock) => {
             Err(Error::Io(format!("{RAFT_LOG}: {} is locked by another process", dir.display())))

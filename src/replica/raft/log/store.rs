@@ -1,8 +1,7 @@
 //! The handle on the log: opens, reads, changes and closes it.
 
-use std::fs::File;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
@@ -13,7 +12,8 @@ use openraft::type_config::TypeConfigExt;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::contents::LogContents;
+use super::contents::{FrameStart, LogContents};
+use super::disk::{Disk, SystemDisk};
 use super::segment::SegmentDir;
 use super::shared::{SharedLog, closed};
 use super::synced_position::SyncedPosition;
@@ -41,6 +41,7 @@ pub(super) struct Handle {
     /// The index of the last entry.
     pub(super) last_index: watch::Sender<u64>,
     pub(super) read_bytes_max: u64,
+    checked_frame: Mutex<Option<FrameStart>>,
     /// The writer thread; `None` once the log is closed.
     writer: Mutex<Option<JoinHandle<()>>>,
 }
@@ -56,24 +57,72 @@ impl LogStore {
 
     /// Opens the log in a directory with these sizes.
     pub fn open_with(dir: &Path, options: Options) -> Result<LogStore> {
-        create_dir(dir)?;
+        let (store, writer) = LogStore::open_on(Arc::new(SystemDisk), dir, options)?;
+        let thread = writer::spawn(writer)?;
+        store.handle.shared.set_writer(thread.thread());
+        *store.handle.writer.lock() = Some(thread);
+        Ok(store)
+    }
+
+    /// The same on any disk. The caller runs the writer.
+    pub(in crate::raft) fn open_on(
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        options: Options,
+    ) -> Result<(LogStore, Writer)> {
+        create_dir(&*disk, dir)?;
         if dir.join(OLD_FORMAT).exists() {
             let detail = format!("{} was written by an earlier version", dir.display());
             return Err(Error::corrupt(RAFT_LOG, detail));
         }
-        let (synced, position) = SyncedPosition::open(dir)?;
-        create_dir(&dir.join(SEGMENTS))?;
-        let (segments, starts) = SegmentDir::open(&dir.join(SEGMENTS), options.segment_bytes)?;
+        let (synced, position) = SyncedPosition::open(&*disk, dir)?;
+        create_dir(&*disk, &dir.join(SEGMENTS))?;
+        let (segments, starts) =
+            SegmentDir::open(disk, &dir.join(SEGMENTS), options.segment_bytes)?;
         let mut log = LogContents::new(options);
         let active = recovery::replay(&segments, &starts, position, &mut log)?;
         synced.note(log.end())?;
         let last_index = watch::Sender::new(log.head.last.map_or(0, |last| last.index));
         let shared = Arc::new(SharedLog::new(log));
-        let writer = Writer { dir: segments, active, synced };
-        let thread = writer::spawn(writer, Arc::clone(&shared))?;
-        shared.set_writer(thread.thread());
-        let (read_bytes_max, writer) = (options.read_bytes, Mutex::new(Some(thread)));
-        Ok(LogStore { handle: Arc::new(Handle { shared, last_index, read_bytes_max, writer }) })
+        let writer = Writer { dir: segments, active, synced, shared: Arc::clone(&shared) };
+        let handle = Handle {
+            shared,
+            last_index,
+            read_bytes_max: options.read_bytes,
+            writer: Mutex::default(),
+            checked_frame: Mutex::default(),
+        };
+        Ok((LogStore { handle: Arc::new(handle) }, writer))
+    }
+
+    /// Returns a file that a restart would not find as it was written. A segment that is just being released may be returned once.
+    pub fn lost_file(&self) -> Option<PathBuf> {
+        let (segments, newest) = self.read(|log| Ok((log.segments(), log.last_frame))).ok()?;
+        let mut checked = self.handle.checked_frame.lock();
+        // If an older copy was written over a file, the frame that was the newest at the last call is gone.
+        let overwritten = checked.and_then(|(position, header)| {
+            segments
+                .iter()
+                .rfind(|own| own.start <= position)
+                .filter(|own| own.lacks(position, &header))
+        });
+        if overwritten.is_none() {
+            *checked = newest;
+        }
+        overwritten
+            .or_else(|| segments.iter().find(|own| own.is_lost()))
+            .map(|own| own.path.clone())
+    }
+
+    /// Continues the log in a new file. Returns the earlier files, and the index whose purge deletes them.
+    pub async fn begin_erasure(&self) -> Result<(Vec<PathBuf>, u64)> {
+        let old = self.write(|log| {
+            log.erases = true;
+            Ok(log.segments())
+        })?;
+        self.sync().await?;
+        let last = self.read(|log| Ok(log.head.last.map_or(0, |last| last.index)))?;
+        Ok((old.into_iter().map(|segment| segment.path).collect(), last))
     }
 
     /// Syncs and closes the log, even if others still hold handles: every later call on any of them fails.
@@ -95,6 +144,10 @@ impl LogStore {
     /// The term of the last vote. It rises before any vote or entry of that term is acknowledged.
     pub(in crate::raft) fn term(&self) -> Result<u64> {
         self.read(|log| Ok(log.head.vote.map_or(0, |vote| vote.term)))
+    }
+
+    pub(in crate::raft) fn vote(&self) -> Option<wire::Vote> {
+        self.read(|log| Ok(log.head.vote)).ok().flatten()
     }
 
     /// Returns true if nothing was ever written: no vote, no entry. Then this node is new.
@@ -206,10 +259,10 @@ impl Drop for Handle {
 }
 
 /// Creates a directory, if there is none, and syncs its parent: a new name may be lost in a crash until then.
-fn create_dir(dir: &Path) -> Result<()> {
-    std::fs::create_dir_all(dir)?;
+fn create_dir(disk: &dyn Disk, dir: &Path) -> Result<()> {
+    disk.create_dir(dir)?;
     if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
-        File::open(parent)?.sync_all()?;
+        disk.sync_dir(parent)?;
     }
     Ok(())
 }

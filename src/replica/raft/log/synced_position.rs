@@ -13,9 +13,7 @@
 //! - It is written in place, thirteen bytes at its start. They lie in one sector, which a disk writes whole
 //!   or not at all.
 
-use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -23,52 +21,49 @@ use kvdb_core::encoding;
 use kvdb_core::error::{Error, Result};
 
 use super::RAFT_LOG;
-use crate::storage::write_durably;
+use super::disk::{Disk, DiskFile};
 
 const FILE_NAME: &str = "SYNCED";
 
 #[derive(Clone, Debug)]
 pub(super) struct SyncedPosition {
-    file: Arc<File>,
+    file: Arc<dyn DiskFile>,
 }
 
 impl SyncedPosition {
     /// Opens the file in a log's directory and reads the position. Creates it in an empty directory; in any
     /// other a missing file is an error, because it was lost.
-    pub(super) fn open(dir: &Path) -> Result<(Self, u64)> {
-        let path = dir.join(FILE_NAME);
-        if !path.exists() {
-            check_empty(dir)?;
-            write_durably(&path, &encode(0)?)?;
+    pub(super) fn open(disk: &dyn Disk, dir: &Path) -> Result<(Self, u64)> {
+        let (path, entries) = (dir.join(FILE_NAME), disk.list(dir)?);
+        if !entries.iter().any(|(entry, _)| *entry == path) {
+            // A crash while the file was created leaves this one.
+            let scratch = path.with_extension("tmp");
+            if let Some((found, _)) = entries.iter().find(|(entry, _)| *entry != scratch) {
+                let found = found.file_name().unwrap_or_default();
+                let detail =
+                    format!("{FILE_NAME} is missing in {}, which holds {found:?}", dir.display());
+                return Err(Error::corrupt(RAFT_LOG, detail));
+            }
+            let file = disk.open(&scratch, true)?;
+            file.resize(0)?;
+            file.write(0, &encode(0)?)?;
+            file.sync()?;
+            disk.rename(&scratch, &path)?;
+            disk.sync_dir(dir)?;
         }
-        let bytes = encoding::decode::<[u8; 8]>(RAFT_LOG, &fs::read(&path)?)
+        let file = disk.open(&path, false)?;
+        let bytes = encoding::decode::<[u8; 8]>(RAFT_LOG, &file.read(0, file.size()?)?)
             .map_err(|e| Error::corrupt(RAFT_LOG, format!("{}: {e}", path.display())))?;
-        let file = Arc::new(OpenOptions::new().write(true).open(&path)?);
         Ok((SyncedPosition { file }, u64::from_be_bytes(bytes)))
     }
 
     /// Notes that everything before a position is on disk.
     pub(super) fn note(&self, position: u64) -> io::Result<()> {
-        self.file.write_all_at(&encode(position).map_err(io::Error::other)?, 0)
+        self.file.write(0, &encode(position).map_err(io::Error::other)?)
     }
 }
 
 /// Encodes a position, always in the same number of bytes.
 fn encode(position: u64) -> Result<Vec<u8>> {
     encoding::encode(&position.to_be_bytes())
-}
-
-/// Refuses a directory that holds a log without its position.
-fn check_empty(dir: &Path) -> Result<()> {
-    for entry in fs::read_dir(dir)? {
-        let entry = entry?;
-        // A crash while the file was created leaves this one.
-        if entry.path() != dir.join(FILE_NAME).with_extension("tmp") {
-            let found = entry.file_name();
-            let detail =
-                format!("{FILE_NAME} is missing in {}, which holds {found:?}", dir.display());
-            return Err(Error::corrupt(RAFT_LOG, detail));
-        }
-    }
-    Ok(())
 }

@@ -1,6 +1,7 @@
 //! openraft's suite for logs, crashes, and the number of syncs of a batch.
 
 mod corruption;
+mod power_cuts;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -18,6 +19,7 @@ use openraft::type_config::alias::OneshotReceiverOf;
 use openraft::{RaftLogReader, StorageError};
 use tempfile::TempDir;
 
+use super::disk::SystemDisk;
 use super::store::SEGMENTS;
 use super::synced_position::SyncedPosition;
 use super::*;
@@ -60,11 +62,10 @@ fn settle(store: &LogStore) {
     }
 }
 
-/// Copies the files as a power failure at this moment leaves them in the worst case: the note of the synced
-/// position is lost.
+/// Copies the files as they were written, without the note of the synced position. Only `power_cuts` can see a missing sync.
 fn crash_image(from: &Path) -> TempDir {
     let image = dir();
-    SyncedPosition::open(image.path()).unwrap();
+    SyncedPosition::open(&SystemDisk, image.path()).unwrap();
     fs::create_dir(image.path().join(SEGMENTS)).unwrap();
     for file in segments(from) {
         fs::copy(&file, image.path().join(SEGMENTS).join(file.file_name().unwrap())).unwrap();
@@ -74,7 +75,7 @@ fn crash_image(from: &Path) -> TempDir {
 
 /// Resets the note of the synced position, as if it was lost in a power failure.
 fn forget_note(dir: &Path) {
-    SyncedPosition::open(dir).unwrap().0.note(0).unwrap();
+    SyncedPosition::open(&SystemDisk, dir).unwrap().0.note(0).unwrap();
 }
 
 fn files(dir: &Path, ours: impl Fn(&str) -> bool) -> Vec<PathBuf> {
@@ -132,23 +133,6 @@ async fn passes_the_suite_of_openraft() {
 }
 
 // Records on disk
-
-#[tokio::test]
-async fn acknowledged_entries_and_votes_survive_a_crash() {
-    let dir = dir();
-    let mut store = LogStore::open(dir.path()).unwrap();
-    assert!(store.is_empty().unwrap());
-    let vote = Vote::new_committed(1, 7);
-    store.save_vote(&vote).await.unwrap();
-    append(&mut store, entries(0..3)).await;
-    append(&mut store, entries(3..5)).await;
-
-    let image = crash_image(dir.path());
-    let mut survivor = LogStore::open(image.path()).unwrap();
-    assert!(!survivor.is_empty().unwrap());
-    assert_eq!(survivor.read_vote().await.unwrap(), Some(vote));
-    assert_eq!(all(&mut survivor).await, entries(0..5));
-}
 
 #[tokio::test]
 async fn every_kind_of_entry_survives_reopening() {
@@ -359,7 +343,7 @@ async fn concurrent_appends_share_syncs() {
 }
 
 #[tokio::test]
-async fn vote_behind_many_appends_is_on_disk_when_saved() {
+async fn a_vote_is_written_after_the_appends_before_it() {
     let dir = dir();
     let mut store = LogStore::open(dir.path()).unwrap();
     for index in 0..100 {

@@ -25,7 +25,8 @@ use super::synced_position::SyncedPosition;
 use crate::metrics;
 
 /// The files of the log. Only the writer thread changes them.
-pub(super) struct Writer {
+pub(in crate::raft) struct Writer {
+    pub(super) shared: Arc<SharedLog>,
     pub(super) dir: SegmentDir,
     /// The segment that is being written; `None` before the first.
     pub(super) active: Option<ActiveSegment>,
@@ -33,7 +34,8 @@ pub(super) struct Writer {
 }
 
 /// Starts the thread. It ends when the log is closed or has failed.
-pub(super) fn spawn(writer: Writer, shared: Arc<SharedLog>) -> io::Result<JoinHandle<()>> {
+pub(super) fn spawn(writer: Writer) -> io::Result<JoinHandle<()>> {
+    let shared = Arc::clone(&writer.shared);
     let work = move || {
         if let Err(error) = run(writer, &shared) {
             tracing::error!(
@@ -52,24 +54,37 @@ fn run(mut writer: Writer, shared: &SharedLog) -> Result<()> {
         match shared.next_step() {
             Step::Stop => return Ok(()),
             Step::Sleep => thread::park(),
-            Step::Write(mut batch) => {
-                let _run = shared.write_timer.start();
-                let callbacks = Callbacks::from(std::mem::take(&mut batch.callbacks));
-                writer.write(&mut batch, shared)?;
-                callbacks.report_success();
-                for segment in shared.change(|log| log.batch_synced(*batch)) {
-                    writer.dir.release(&segment)?;
-                }
-            }
+            Step::Write(batch) => writer.commit(*batch)?,
         }
     }
 }
 
 impl Writer {
+    #[cfg(test)]
+    pub(in crate::raft) fn take(&self) -> Option<Batch> {
+        self.shared.change(|log| log.take_batch(false))
+    }
+
+    /// Makes a batch durable, reports that, and releases the segments that it has purged.
+    pub(in crate::raft) fn commit(&mut self, mut batch: Batch) -> Result<()> {
+        let shared = Arc::clone(&self.shared);
+        let _run = shared.write_timer.start();
+        let callbacks = Callbacks::from(std::mem::take(&mut batch.callbacks));
+        self.write(&mut batch, &shared)?;
+        callbacks.report_success();
+        for segment in shared.change(|log| log.batch_synced(batch)) {
+            self.dir.release(&segment)?;
+        }
+        Ok(())
+    }
+
     /// Writes and syncs a batch, and notes how far the log is on disk.
     fn write(&mut self, batch: &mut Batch, shared: &SharedLog) -> Result<()> {
         failpoint::reach_blocking("before-log-write")?;
         if let Some((start, head)) = batch.new_segment {
+            if batch.erases.is_some() {
+                self.dir.erase_before(start)?;
+            }
             let active = shared.space_waits.retry(|| self.dir.begin(start, head))?;
             let segment = active.segment.clone();
             self.active = Some(active);

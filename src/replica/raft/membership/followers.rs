@@ -1,11 +1,12 @@
 //! The other members, as the leader sees them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use kvdb_core::error::{Error, Result};
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
+use tokio::time::Instant;
 
 use super::LOOK_EVERY;
 use crate::raft::raft_group::RaftGroup;

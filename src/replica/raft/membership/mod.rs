@@ -13,7 +13,7 @@ mod guards;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
@@ -22,6 +22,7 @@ use openraft::raft::ClientWriteResponse;
 use openraft::storage::RaftLogStorage;
 use openraft::type_config::TypeConfigExt;
 use tokio::sync::OwnedMutexGuard;
+use tokio::time::Instant;
 
 pub use self::followers::Follower;
 pub use self::guards::LAG_MAX;

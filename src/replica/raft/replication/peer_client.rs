@@ -12,7 +12,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -29,6 +29,7 @@ use openraft::raft::{
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::commit_delay::CommitDelay;
 use super::heartbeat::{Heartbeats, heartbeats};
@@ -85,7 +86,7 @@ impl Context {
     ) -> Option<u64> {
         let request = self.connector.post(&self.control, id, &instance, TERM).await.ok()?;
         self.traffic.count(0);
-        let response = request.timeout(time).send().await.ok()?;
+        let response = self.connector.link.send(request.timeout(time)).await.ok()?;
         let (status, body) = (response.status(), response.bytes().await.ok()?);
         encoding::decode("term", &body).ok().filter(|_| status.is_success())
     }
@@ -97,7 +98,7 @@ impl Context {
         instance: &str,
     ) -> kvdb_core::error::Result<u32> {
         let request = self.connector.post(&self.control, id, instance, HELLO).await?;
-        request_version(request, &format!("node {id}")).await
+        request_version(&self.connector, request, &format!("node {id}")).await
     }
 }
 
@@ -150,7 +151,7 @@ impl PeerClient {
         let Context { connector, control, .. } = &self.context;
         let request = connector.post(control, self.target, &self.instance, path).await;
         let request = request.map_err(unreachable)?.timeout(CALL_TIMEOUT).body(body);
-        let response = check_accepted(request.send().await)?;
+        let response = check_accepted(connector.link.send(request).await)?;
         let bytes = response.bytes().await.map_err(interrupted)?;
         encoding::decode("peer answer", &bytes).map_err(unreachable)
     }
@@ -177,7 +178,7 @@ impl PeerClient {
     ) -> std::result::Result<BTreeSet<TableId>, RpcError> {
         let sizes = snapshot::table_sizes(checkpoint).and_then(|sizes| encoding::encode(&sizes));
         let body = sizes.map_err(unreachable)?;
-        match self.post(INVENTORY).await?.body(body).send().await {
+        match self.context.connector.link.send(self.post(INVENTORY).await?.body(body)).await {
             // A release before 0.4.
             Ok(response) if response.status() == http::StatusCode::NOT_FOUND => Ok(BTreeSet::new()),
             response => {
@@ -204,7 +205,7 @@ impl PeerClient {
         // The member answers what it has got, and ends the stream. One that does not is cut off.
         let over = ca_removed.then(|()| tokio::time::sleep(APPEND_TIMEOUT));
         let request = self.post("/raft/stream").await?;
-        let response = request.body(reqwest::Body::wrap_stream(frames)).send();
+        let response = connector.link.send(request.body(reqwest::Body::wrap_stream(frames)));
         match tokio::time::timeout(APPEND_TIMEOUT, response).await {
             Ok(response) => {
                 let body = check_accepted(response)?.bytes_stream();
@@ -363,7 +364,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
                 .map_err(unreachable)?;
             let body = reqwest::Body::wrap_stream(parts);
             let request = self.post("/raft/snapshot").await?.headers(size).body(body);
-            let response = check_accepted(request.send().await)?;
+            let response = check_accepted(self.context.connector.link.send(request).await)?;
             let bytes = response.bytes().await.map_err(interrupted)?;
             let answer: wire::SnapshotResponse =
                 encoding::decode("snapshot answer", &bytes).map_err(unreachable)?;

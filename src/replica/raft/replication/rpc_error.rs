@@ -2,6 +2,7 @@
 
 use openraft::errors::{NetworkError, RPCError, Unreachable};
 
+use crate::peer::Sent;
 use crate::raft::types::TypeConfig;
 
 pub(super) type RpcError = RPCError<TypeConfig>;
@@ -17,13 +18,11 @@ pub(super) fn interrupted(error: impl std::fmt::Display) -> RpcError {
 }
 
 /// Checks the result of an HTTP request: the member must be there and accept it.
-pub(super) fn check_accepted(
-    response: reqwest::Result<reqwest::Response>,
-) -> Result<reqwest::Response, RpcError> {
+pub(super) fn check_accepted(response: Sent) -> Result<reqwest::Response, RpcError> {
     match response {
         Ok(response) if response.status().is_success() => Ok(response),
         Ok(response) => Err(unreachable(format!("the peer returned {}", response.status()))),
-        Err(error) => Err(unreachable(with_causes(&error))),
+        Err(error) => Err(unreachable(with_causes(&*error))),
     }
 }
 

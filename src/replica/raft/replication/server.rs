@@ -3,7 +3,6 @@
 //! Each request proves that it comes from a member of this cluster and is meant for this node.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use axum::Router;
 use axum::body::Body;
@@ -13,7 +12,7 @@ use axum::response::IntoResponse;
 use axum::routing::post;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use futures::{Stream, StreamExt};
+use futures::{Stream, StreamExt, TryStreamExt};
 use http::HeaderMap;
 use kvdb_core::encoding;
 use kvdb_core::error::{Error, Result};
@@ -23,6 +22,7 @@ use openraft::raft::{AppendEntriesRequest, TransferLeaderError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::apply_delay::{ApplyDelay, ReadFlag};
 use super::backlog::limit_backlog;
@@ -30,6 +30,7 @@ use super::snapshot::{Receiver, parts, size_header};
 use super::traffic::Traffic;
 use crate::peer::{Frames, PeerIdentity, PeerResponse, Rejection, authenticate, frame};
 use crate::raft::compaction::{Compaction, Transfer};
+use crate::raft::divergence::{Divergence, term_changes};
 use crate::raft::election::{Candidacy, EarlyElection, HANDOVER_TIME};
 use crate::raft::feed::Feed;
 use crate::raft::log::LogStore;
@@ -37,7 +38,7 @@ use crate::raft::state_machine::StateMachine;
 use crate::raft::status::{HeardLeader, wait_stopped};
 use crate::raft::types::{Raft, Snapshot, TypeConfig, Vote};
 use crate::raft::wire;
-use crate::storage::{Checkpoint, Pace};
+use crate::storage::{Checkpoint, Pace, run_blocking};
 
 /// Takes a checkpoint of the leader's state, for a member that asks for it.
 pub(in crate::raft) type TakeCheckpoint =
@@ -49,6 +50,7 @@ pub(in crate::raft) struct Server {
     pub(in crate::raft) raft: Raft<StateMachine>,
     pub(in crate::raft) log: LogStore,
     pub(in crate::raft) candidacy: Arc<Candidacy>,
+    pub(in crate::raft) divergence: Arc<Divergence>,
     pub(in crate::raft) heard: HeardLeader,
     pub(in crate::raft) applied: watch::Receiver<u64>,
     pub(in crate::raft) reads: Arc<ReadFlag>,
@@ -105,6 +107,24 @@ impl Server {
         }
     }
 
+    /// Fails if a leader's entries contradict those that this node has applied.
+    fn check_history(
+        &self,
+        leader: wire::Vote,
+        entries: impl Iterator<Item = wire::LogId>,
+    ) -> Result<()> {
+        match self.divergence.admits(leader, entries, || self.log.vote()) {
+            true => Ok(()),
+            false => Err(Error::Conflict("this node has another history".to_owned())),
+        }
+    }
+
+    fn checked(&self, request: wire::AppendEntriesRequest) -> Result<wire::AppendEntriesRequest> {
+        let entries =
+            request.prev_log_id.into_iter().chain(request.entries.iter().map(|entry| entry.log_id));
+        self.check_history(request.vote, entries).map(|()| request)
+    }
+
     fn encode<T: Serialize>(&self, value: &T) -> PeerResponse {
         let body = encoding::encode(value)?;
         self.traffic.count(body.len());
@@ -117,7 +137,7 @@ fn stopped(error: impl std::fmt::Display) -> Rejection {
 }
 
 async fn append(State(server): State<Server>, headers: HeaderMap, body: Bytes) -> PeerResponse {
-    let request: wire::AppendEntriesRequest = server.decode(&headers, &body)?;
+    let request = server.checked(server.decode(&headers, &body)?)?;
     server.check_pause()?;
     let response = server.raft.append_entries(request.try_into()?).await.map_err(stopped)?;
     if response.is_ok() {
@@ -177,9 +197,11 @@ async fn stream(State(server): State<Server>, headers: HeaderMap, body: Body) ->
     // stream ends only with the last of them.
     let leader_stream = Arc::new(server.election.begin_stream(from));
     let kept_by_requests = Arc::clone(&leader_stream);
-    let frames = Frames::new("append request", body.into_data_stream()).map(move |frame| {
+    let (traffic, checker) = (Arc::clone(&server.traffic), server.clone());
+    let body = body.into_data_stream().inspect_ok(move |chunk| traffic.note_received(chunk.len()));
+    let frames = Frames::new("append request", body).map(move |frame| {
         let _kept = &kept_by_requests;
-        frame
+        checker.checked(frame?)
     });
     let frames = Box::pin(frames.take_until(begins_pause(server.pauses.clone())));
     let heard = server.heard.clone();
@@ -248,6 +270,11 @@ async fn install(State(server): State<Server>, headers: HeaderMap, body: Body) -
     let (vote, snapshot) = received.inspect_err(|error| {
         tracing::warn!(target: "kvdb::raft::server", from, %error, "a snapshot was not taken");
     })?;
+    let known = run_blocking(|| term_changes(&*snapshot.snapshot.view()?))?;
+    server.check_history(
+        vote.into(),
+        known.into_iter().chain(snapshot.meta.last_log_id.map(Into::into)),
+    )?;
     failpoint::reach("before-install").await?;
     let response = server.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
     failpoint::reach("after-install").await?;

@@ -5,12 +5,21 @@
 //! they would hide everything else.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// A piece of a stream with more bytes than this is no heartbeat, and took several packets.
+const SMALL_BYTES_MAX: usize = 4096;
+const RECENT: Duration = Duration::from_secs(5);
 
 /// Counters since the start.
 #[derive(Debug, Default)]
 pub(in crate::raft) struct Traffic {
     messages: AtomicU64,
     bytes: AtomicU64,
+    received_at: Mutex<Option<Instant>>,
 }
 
 impl Traffic {
@@ -18,6 +27,17 @@ impl Traffic {
     pub(super) fn count(&self, bytes: usize) {
         self.messages.fetch_add(1, Ordering::Relaxed);
         self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    pub(super) fn note_received(&self, bytes: usize) {
+        if bytes > SMALL_BYTES_MAX {
+            *self.received_at.lock() = Some(Instant::now());
+        }
+    }
+
+    /// Returns true while large entries arrive, however slowly.
+    pub(in crate::raft) fn is_receiving(&self) -> bool {
+        self.received_at.lock().is_some_and(|at| at.elapsed() < RECENT)
     }
 
     /// Returns the number of messages and their bytes.

@@ -270,6 +270,16 @@ impl Transaction {
             .sum()
     }
 
+    /// The prefix of the keys of each queue.
+    pub(crate) fn queue_prefixes(&mut self) -> Result<Vec<Bytes>> {
+        let tallies = row(TALLY, b"", b"").name;
+        Ok(self
+            .rows(Table::Index, &tallies)?
+            .into_iter()
+            .map(|(name, _)| name.slice(tallies.len()..))
+            .collect())
+    }
+
     /// The positions of the jobs that were leased when they were written.
     pub(crate) fn leased_positions(&mut self, queue: &str) -> Result<Vec<String>> {
         let prefix = row(LEASED, queue.as_bytes(), b"").name;

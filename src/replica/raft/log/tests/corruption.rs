@@ -89,7 +89,7 @@ async fn flipped_bit_is_refused() {
         let mut damaged = bytes.clone();
         *damaged.get_mut(bit / 8).unwrap() ^= 1 << (bit % 8);
         fs::write(&path, &damaged).unwrap();
-        SyncedPosition::open(image.path()).unwrap().0.note(bytes.len() as u64).unwrap();
+        SyncedPosition::open(&SystemDisk, image.path()).unwrap().0.note(bytes.len() as u64).unwrap();
         assert!(is_corrupt(LogStore::open(image.path())), "bit {bit}");
         assert_eq!(fs::read(&path).unwrap(), damaged, "bit {bit}: refused and not changed");
     }
@@ -190,7 +190,7 @@ async fn missing_entries_are_noticed_even_if_none_follow() {
 async fn log_that_ends_before_its_synced_position_is_refused() {
     let (image, bytes) = small_log().await;
     let path = segment(image.path());
-    let (synced, _) = SyncedPosition::open(image.path()).unwrap();
+    let (synced, _) = SyncedPosition::open(&SystemDisk, image.path()).unwrap();
     for length in 0..=bytes.len() {
         synced.note(bytes.len() as u64).unwrap();
         let cut = bytes.get(..length).unwrap();
@@ -215,10 +215,10 @@ async fn synced_position_is_noted_before_the_callbacks_run() {
     let mut store = LogStore::open_with(dir.path(), options).unwrap();
     for index in 0..40 {
         append(&mut store, entries(index..index + 1)).await;
-        let (_, noted) = SyncedPosition::open(dir.path()).unwrap();
+        let (_, noted) = SyncedPosition::open(&SystemDisk, dir.path()).unwrap();
         assert_eq!(noted, store.read(|log| Ok(log.end())).unwrap());
         let image = crash_image(dir.path());
-        SyncedPosition::open(image.path()).unwrap().0.note(noted).unwrap();
+        SyncedPosition::open(&SystemDisk, image.path()).unwrap().0.note(noted).unwrap();
         let mut survivor = LogStore::open_with(image.path(), options).unwrap();
         assert_eq!(all(&mut survivor).await, entries(0..index + 1));
     }

@@ -1,0 +1,89 @@
+//! The files of the state: whether a restart would find them, and which of them are obsolete.
+
+use std::collections::BTreeMap;
+use std::fs::{self, Metadata};
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use kvdb_core::error::Result;
+use rocksdb::{BottommostLevelCompaction, CompactOptions};
+
+use super::db::storage_error;
+use super::kept_tables::is_table;
+use super::state::State;
+
+/// Returns true if a file is missing or differs. Any other error proves nothing.
+pub fn is_lost(path: &Path, differs: impl FnOnce(Metadata) -> bool) -> bool {
+    match fs::metadata(path) {
+        Ok(found) => differs(found),
+        Err(error) => matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory),
+    }
+}
+
+impl State {
+    /// The table files in use, with their sizes.
+    pub fn tables(&self) -> Result<BTreeMap<PathBuf, u64>> {
+        let db = self.db();
+        let files = db.rocks().live_files().map_err(storage_error)?.into_iter();
+        Ok(files
+            .map(|file| (db.path().join(file.name.trim_start_matches('/')), file.size as u64))
+            .collect())
+    }
+
+    /// Returns a file that a restart needs and would not find. One that RocksDB is just replacing may be returned once.
+    pub fn lost_file(&self) -> Option<PathBuf> {
+        let (db, root) = (self.db(), self.directory().parent()?);
+        if is_lost(db.path(), |found| db.inode.is_some_and(|own| own != found.ino())) {
+            return Some(db.path().to_owned());
+        }
+        let manifest = fs::read_to_string(db.path().join("CURRENT")).unwrap_or_default();
+        let of_node = ["IDENTITY", "log/SYNCED", "state/CURRENT"].map(|name| root.join(name));
+        let of_db = ["CURRENT", manifest.trim()].into_iter().filter(|name| !name.is_empty());
+        let small =
+            of_node.into_iter().chain(of_db.map(|name| db.path().join(name))).map(|path| (path, 1));
+        let mut all = small.chain(self.tables().unwrap_or_default());
+        all.find(|(path, size)| is_lost(path, |found| found.len() < *size)).map(|(path, _)| path)
+    }
+
+    /// Returns a test that holds once no view has an earlier state than the present one. Until then, compactions keep its values.
+    pub fn views_are_current(&self) -> impl Fn() -> bool + use<> {
+        let db = self.db();
+        let now = db.rocks().latest_sequence_number();
+        move || {
+            let oldest = db.rocks().property_int_value("rocksdb.oldest-snapshot-sequence");
+            oldest.is_ok_and(|oldest| oldest == Some(0) || oldest >= Some(now))
+        }
+    }
+
+    /// Rewrites all table files. RocksDB reports no failure, so the caller compares [`State::tables`].
+    pub fn rewrite(&self) {
+        let mut options = CompactOptions::default();
+        options.set_exclusive_manual_compaction(false);
+        options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
+        self.db().rocks().compact_range_opt(None::<&[u8]>, None::<&[u8]>, &options);
+    }
+
+    /// All table files in the node's directories, including those of checkpoints.
+    pub fn tables_on_disk(&self) -> Result<Vec<PathBuf>> {
+        let mut folders = Vec::from(
+            ["state", "snapshots", "incoming", "base"]
+                .map(|name| self.directory().with_file_name(name)),
+        );
+        let mut tables = Vec::new();
+        while let Some(folder) = folders.pop() {
+            let entries = match fs::read_dir(folder) {
+                Err(error) if error.kind() == ErrorKind::NotFound => continue,
+                entries => entries?,
+            };
+            for entry in entries.flatten() {
+                if is_table(&entry.path()) {
+                    tables.push(entry.path());
+                } else if entry.path().is_dir() {
+                    folders.push(entry.path());
+                }
+            }
+        }
+        Ok(tables)
+    }
+}
