@@ -23,7 +23,7 @@ use kvdb_core::kv::index::IndexState;
 use self::coverage::Coverage;
 use self::input::Input;
 use self::rows::{Layout, Row};
-use self::target::{Present, Target};
+use self::target::{Existing, Present, Target};
 use super::terminal::error::CliError;
 use super::terminal::io::{StatusLine, note, report, unless_stopped};
 use super::terminal::key_encoding::bucket_name;
@@ -99,7 +99,7 @@ impl Load {
             return report(&format!("{}; nothing was written", self.summary(&checked)));
         }
         let mut done = Tally::default();
-        unless_stopped(self.write(&input, &target, checked.rows, &mut done)).await.map_err(
+        unless_stopped(self.write(&input, &target, &checked, &mut done)).await.map_err(
             |failure| {
                 let text = format!(
                     "{failure}. At least {} of {} rows are loaded: run the same command again to continue",
@@ -171,14 +171,18 @@ impl Load {
         &self,
         input: &Input,
         target: &Target<'_>,
-        total: u64,
+        checked: &Tally,
         tally: &mut Tally,
     ) -> Result<()> {
+        let total = checked.rows;
+        let existing = match self.overwrite {
+            true => Existing::Overwritten,
+            false if checked.new == total => Existing::Unexpected,
+            false => Existing::Compared,
+        };
         let (mut batches, progress) = (input.read(false)?, StatusLine::alone());
         while let Some(rows) = batches.next().await {
-            target
-                .write(&rows, self.overwrite, &mut |rows, present| tally.add(rows, present))
-                .await?;
+            target.write(&rows, existing, &mut |rows, present| tally.add(rows, present)).await?;
             progress.show(&format!("loading: {} of {total} rows", tally.rows));
             if let Some(row) = tally.first_different.as_ref().filter(|_| !self.keep_existing) {
                 return Err(conflict(tally, row, "the bucket has changed meanwhile: "));

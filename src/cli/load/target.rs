@@ -6,7 +6,6 @@ use bytes::Bytes;
 use kvdb_core::api::{ErrorReason, KeyValue};
 use kvdb_core::kv::Results;
 use kvdb_core::kv::index::IndexInfo;
-use serde_json::{Value, json};
 
 use super::rows::{Expiry, Row, excerpt};
 use crate::cli::client::retry;
@@ -24,6 +23,22 @@ pub(super) enum Present {
     No,
     Equal,
     Different,
+}
+
+/// The treatment of keys that exist.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Existing {
+    Overwritten,
+    Compared,
+    /// The first pass has found none, so they are compared only if a write meets one.
+    Unexpected,
+}
+
+enum Operation<'r> {
+    Get(&'r Row),
+    CheckAbsent(&'r Row),
+    Set(&'r Row),
+    Increment(&'r Row),
 }
 
 pub(super) struct Target<'t> {
@@ -44,8 +59,7 @@ impl Target<'_> {
     }
 
     pub(super) async fn compare(&self, rows: &[Row]) -> Result<Vec<Present>> {
-        let reads = rows.iter().map(|row| json!({"get_base64": BASE64_STANDARD.encode(&row.key)}));
-        let response = match self.transact(reads).await {
+        let response = match self.transact(rows.iter().map(Operation::Get)).await {
             // The stored values are too large for one response.
             Err(failure) if status(&failure) == Some(413) && rows.len() > 1 => {
                 let (left, right) = rows.split_at(rows.len() / 2);
@@ -75,12 +89,14 @@ impl Target<'_> {
     pub(super) async fn write(
         &self,
         rows: &[Row],
-        overwrite: bool,
+        existing: Existing,
         count: &mut impl FnMut(&[Row], &[Present]),
     ) -> Result<()> {
-        let written = match overwrite {
-            true => self.transact(rows.iter().map(set)).await.map(|_| Vec::new()),
-            false => self.insert(rows).await,
+        let written = match existing {
+            Existing::Overwritten => {
+                self.transact(rows.iter().map(Operation::Set)).await.map(|_| Vec::new())
+            }
+            _ => self.insert(rows, existing).await,
         };
         match (written, rows) {
             (Err(failure), [row]) if depends_on_rows(&failure) => Err(CliError::Other(format!(
@@ -90,25 +106,24 @@ impl Target<'_> {
             ))),
             (Err(failure), _) if depends_on_rows(&failure) => {
                 let (left, right) = rows.split_at(rows.len() / 2);
-                Box::pin(self.write(left, overwrite, count)).await?;
-                Box::pin(self.write(right, overwrite, count)).await
+                Box::pin(self.write(left, existing, count)).await?;
+                Box::pin(self.write(right, existing, count)).await
             }
             (written, _) => written.map(|present| count(rows, &present)),
         }
     }
 
     /// Writes the rows whose keys are missing. A check guards each, so neither a retry nor a race overwrites anything.
-    async fn insert(&self, rows: &[Row]) -> Result<Vec<Present>> {
+    async fn insert(&self, rows: &[Row], existing: Existing) -> Result<Vec<Present>> {
         let mut first: Option<Vec<Present>> = None;
         for _ in 0..ATTEMPTS_MAX {
-            let present = self.compare(rows).await?;
+            let present = match (&first, existing) {
+                (None, Existing::Unexpected) => vec![Present::No; rows.len()],
+                _ => self.compare(rows).await?,
+            };
             let missing = rows.iter().zip(&present).filter(|(_, present)| **present == Present::No);
-            let guarded = missing.flat_map(|(row, _)| {
-                [
-                    json!({"check_base64": BASE64_STANDARD.encode(&row.key), "version": null}),
-                    set(row),
-                ]
-            });
+            let guarded =
+                missing.flat_map(|(row, _)| [Operation::CheckAbsent(row), Operation::Set(row)]);
             let written = if present.contains(&Present::No) {
                 self.transact(guarded).await.map(drop)
             } else {
@@ -131,9 +146,8 @@ impl Target<'_> {
 
     /// Tests the permission and the node's size limit, by a transaction that always fails at its last operation.
     pub(super) async fn probe(&self, row: &Row) -> Result<()> {
-        let key = BASE64_STANDARD.encode(&row.key);
-        let operations =
-            [set(row), json!({"set_base64": key, "value": "x"}), json!({"incr_base64": key})];
+        let text = Row::new(row.line, row.key.clone(), "x");
+        let operations = [Operation::Set(row), Operation::Set(&text), Operation::Increment(row)];
         match self.transact(operations.into_iter()).await {
             Err(failure) if status(&failure) == Some(413) => Err(CliError::Other(format!(
                 "line {}: {failure} (key {})",
@@ -149,11 +163,15 @@ impl Target<'_> {
         }
     }
 
-    async fn transact(&self, operations: impl Iterator<Item = Value>) -> Result<Bytes> {
-        let operations = Vec::from_iter(operations);
-        // A comparison and the probe store nothing, so they need no room.
-        let stores = operations.last().is_some_and(|last| last.get("set_base64").is_some());
-        let body = Bytes::from(json!({"txn": operations}).to_string());
+    async fn transact(&self, operations: impl Iterator<Item = Operation<'_>>) -> Result<Bytes> {
+        let (mut body, mut stores) = (r#"{"txn":["#.to_owned(), false);
+        for (number, operation) in operations.enumerate() {
+            body.push_str(if number > 0 { "," } else { "" });
+            operation.write(&mut body);
+            // A comparison and the probe store nothing, so they need no room.
+            stores = matches!(operation, Operation::Set(_));
+        }
+        let body = Bytes::from(body + "]}");
         let send = async || match stores {
             true => self.client.bulk_transaction(self.bucket, body.clone()).await,
             false => self.client.transaction(self.bucket, body.clone()).await,
@@ -162,12 +180,25 @@ impl Target<'_> {
     }
 }
 
-fn set(row: &Row) -> Value {
-    let (key, value) = (BASE64_STANDARD.encode(&row.key), BASE64_STANDARD.encode(&row.value));
-    match row.expiry {
-        None => json!({"set_base64": key, "value_base64": value}),
-        Some(Expiry::Ttl(ttl)) => json!({"set_base64": key, "value_base64": value, "ttl": ttl}),
-        Some(Expiry::At(at)) => json!({"set_base64": key, "value_base64": value, "expires_at": at}),
+impl Operation<'_> {
+    /// Appends its JSON. Base64 needs no escapes, and building a tree of values would take longer than the node's work.
+    fn write(&self, body: &mut String) {
+        let (start, row) = match self {
+            Operation::Get(row) => (r#"{"get_base64":""#, row),
+            Operation::CheckAbsent(row) => (r#"{"version":null,"check_base64":""#, row),
+            Operation::Set(row) => (r#"{"set_base64":""#, row),
+            Operation::Increment(row) => (r#"{"incr_base64":""#, row),
+        };
+        body.push_str(start);
+        BASE64_STANDARD.encode_string(&row.key, body);
+        let Operation::Set(_) = self else { return body.push_str(r#""}"#) };
+        body.push_str(r#"","value_base64":""#);
+        BASE64_STANDARD.encode_string(&row.value, body);
+        match row.expiry {
+            None => body.push_str(r#""}"#),
+            Some(Expiry::Ttl(ttl)) => body.push_str(&format!(r#"","ttl":{ttl}}}"#)),
+            Some(Expiry::At(at)) => body.push_str(&format!(r#"","expires_at":{at}}}"#)),
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, LazyCell, RefCell, RefMut};
 
+use bytes::Bytes;
 use kvdb_core::error::Result;
 use kvdb_core::kv::{Key, Permission, Transaction, index};
 use mlua::{Lua, Table, Value};
@@ -14,6 +15,7 @@ use super::luau::budget::{Budget, OrMessage};
 use super::luau::cache::Cache;
 use super::luau::layout::Layout;
 use super::luau::raw::Argument;
+use super::luau::shapes::Shapes;
 use super::luau::stack::{innermost, raise, script_line};
 
 use super::profile::Profile;
@@ -32,6 +34,7 @@ pub(super) struct Host {
     pub(super) random: Random,
     pub(super) cache: RefCell<Cache>,
     pub(super) keeper: Keeper,
+    pub(super) shapes: RefCell<Shapes>,
     pub(super) layout: Cell<Option<Layout>>,
     /// False if scripts must come from the cache of bytecode.
     pub(super) may_compile: Cell<bool>,
@@ -54,6 +57,7 @@ impl Host {
             random: Random::default(),
             cache: RefCell::default(),
             keeper: Keeper::default(),
+            shapes: RefCell::default(),
             layout: Cell::new(None),
             may_compile: Cell::new(true),
             lazy_headers: RefCell::default(),
@@ -75,6 +79,7 @@ impl Host {
     pub(super) fn end(&self) -> Option<Box<Session>> {
         self.lazy_headers.take();
         self.json_origins.take();
+        self.shapes.borrow_mut().end_call();
         self.session.borrow_mut().take()
     }
 
@@ -243,15 +248,20 @@ impl Host {
         key: Argument,
         permission: Permission,
     ) -> mlua::Result<OrMessage<Key>> {
-        let key = match key {
-            Argument::Text(text) => self.session()?.txn.intern(&text),
-            Argument::Other(value) => arguments::string(lua, function, 1, &value)?,
-        };
+        let key = self.key_text(lua, function, key)?;
         let key = self.session()?.key(key, permission);
         if writes(permission) {
             self.write_or_message(lua, function, key)
         } else {
             self.read_or_message(lua, function, key)
+        }
+    }
+
+    /// Only reads that argument.
+    pub(super) fn key_text(&self, lua: &Lua, function: &str, key: Argument) -> mlua::Result<Bytes> {
+        match key {
+            Argument::Text(text) => Ok(self.session()?.txn.intern(&text)),
+            Argument::Other(value) => arguments::string(lua, function, 1, &value),
         }
     }
 

@@ -122,6 +122,7 @@ impl Vm {
         if broken || machine.runs >= RUNS_MAX {
             self.host.cache.take();
             self.host.keeper.clear();
+            self.host.shapes.take();
             self.machine = None;
         }
         (report, review)

@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::QUEUE_REQUESTS_MAX;
+use super::pool::credit::Credit;
 use super::request::{QueuedRequest, Unconfirmed};
 use super::shedding::Shedding;
 use super::waiting::{BucketOrder, Class};
@@ -35,6 +36,8 @@ const IN_FLIGHT_BYTES_MAX: usize = 32 << 20;
 pub(super) const UNBATCHED_MAX: usize = 8;
 /// Requests that must wait for each command in flight before they run together.
 const QUEUED_PER_IN_FLIGHT: usize = 3;
+/// Requests that will take this long together wait for no others: their commit adds little to that.
+const WORTHWHILE_TIME: Duration = Duration::from_millis(8);
 /// Further places in a full queue, for administration and for leases.
 const QUEUE_RESERVE: usize = 256;
 /// Places that batches leave to single calls.
@@ -47,6 +50,7 @@ const LOADING_MAX: usize = 128;
 /// The requests of one bucket. The lock is held to look and to move requests, never while one runs.
 pub(super) struct BucketQueue {
     pub(super) bucket: BucketId,
+    pub(super) credit: Credit,
     inner: Mutex<Inner>,
 }
 
@@ -76,6 +80,8 @@ struct Inner {
     hold_timer: Option<u64>,
     /// True if the last turn is so long ago that the next request must not wait for others.
     is_overdue: bool,
+    /// The average time of a request in the last turn.
+    cost: Duration,
 }
 
 /// A proposed command without an outcome.
@@ -131,7 +137,7 @@ pub(super) enum Taken {
 
 impl BucketQueue {
     pub(super) fn new(bucket: BucketId) -> Self {
-        BucketQueue { bucket, inner: Mutex::default() }
+        BucketQueue { bucket, credit: Credit::default(), inner: Mutex::default() }
     }
 
     /// Adds a request.
@@ -366,6 +372,11 @@ impl BucketQueue {
         committed
     }
 
+    /// Notes the average time of a turn's requests.
+    pub(super) fn note_cost(&self, cost: Duration) {
+        self.inner.lock().cost = cost;
+    }
+
     /// Ends a turn.
     pub(super) fn end_turn(&self) -> NextStep {
         let mut inner = self.inner.lock();
@@ -476,7 +487,8 @@ impl Inner {
     /// Returns true if the queue must be scheduled now, and notes that it is.
     fn wants_turn(&mut self) -> bool {
         let holding = if self.is_overdue { 0 } else { self.in_flight.len() };
-        let worth_it = is_worth_a_turn(self.waiting.len(), holding);
+        let worth_it = is_worth_a_turn(self.waiting.len(), holding)
+            || self.cost.saturating_mul(self.waiting.len() as u32) >= WORTHWHILE_TIME;
         let wants = !self.scheduled && !self.blocked && self.has_room() && worth_it;
         self.scheduled |= wants;
         wants

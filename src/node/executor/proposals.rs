@@ -22,6 +22,8 @@ pub(super) struct TurnProposals {
     /// Counts the runs that began while something was held.
     runs: AtomicU64,
     has_timer: AtomicBool,
+    /// The microseconds for which the held proposals may wait for one run.
+    patience: AtomicU64,
 }
 
 #[derive(Default)]
@@ -39,8 +41,8 @@ impl Held {
 
 impl TurnProposals {
     pub(super) fn new(executor: &Arc<Executor>) -> Self {
-        let (held, runs, has_timer) = Default::default();
-        TurnProposals { executor: Arc::clone(executor), held, runs, has_timer }
+        let (held, runs, has_timer, patience) = Default::default();
+        TurnProposals { executor: Arc::clone(executor), held, runs, has_timer, patience }
     }
 
     pub(super) fn push(&self, proposal: Proposal) {
@@ -56,9 +58,16 @@ impl TurnProposals {
         !self.held.lock().earlier.is_empty()
     }
 
+    pub(super) fn patience(&self) -> Duration {
+        Duration::from_micros(self.patience.load(Ordering::Relaxed)).max(TURN_TIME_MAX)
+    }
+
     /// Makes sure that finished writes do not wait for the run that begins now, which may be long and impossible to interrupt.
-    pub(super) fn begin_run(self: &Arc<Self>) {
+    /// Only those of its own bucket wait for the turn's `patience`.
+    pub(super) fn begin_run(self: &Arc<Self>, patience: Duration) {
         let held = self.held.lock();
+        let patience = if held.earlier.is_empty() { patience.as_micros() as u64 } else { 0 };
+        self.patience.store(patience, Ordering::Relaxed);
         if !held.is_empty() {
             self.runs.fetch_add(1, Ordering::Relaxed);
             if !self.has_timer.swap(true, Ordering::Relaxed) {
@@ -69,11 +78,17 @@ impl TurnProposals {
 
     /// Sends what is held once no run has begun for a while, and then ends.
     async fn send_when_stuck(self: Arc<Self>) {
+        let mut stuck = Duration::ZERO;
         loop {
             let runs = self.runs.load(Ordering::Relaxed);
             tokio::time::sleep(TURN_TIME_MAX).await;
             let Some(held) = self.held.try_lock() else { continue };
-            if self.runs.load(Ordering::Relaxed) == runs {
+            stuck = if self.runs.load(Ordering::Relaxed) == runs {
+                stuck + TURN_TIME_MAX
+            } else {
+                Duration::ZERO
+            };
+            if stuck >= self.patience() {
                 self.has_timer.store(false, Ordering::Relaxed);
                 if !held.is_empty() {
                     let this = Arc::clone(&self);

@@ -33,8 +33,10 @@ use super::turn_snapshot::TurnSnapshot;
 const TURN_REQUESTS_MAX: usize = 64;
 /// The same if none waits. The requests of a turn are committed together, so a longer turn costs less for each of them.
 const TURN_REQUESTS_ALONE: usize = 512;
-/// Maximum time of a turn if no other bucket waits.
+/// The time of a turn if no other bucket waits. If its requests have all queued for longer, it may take that long, up to the maximum.
+/// Costly calls thus share a commit as cheap ones do, and a call that has not queued is not delayed.
 const TURN_TIME_ALONE: Duration = Duration::from_millis(8);
+const PATIENCE_MAX: Duration = Duration::from_millis(40);
 /// The turns that a thread begins within this time send their proposals together.
 const SHARED_TIME_MAX: Duration = Duration::from_millis(1);
 /// Pause before a refused bucket tries again. An election takes longer; a short loss of contact does not.
@@ -144,6 +146,7 @@ impl Turn<'_> {
             return Ended::Here;
         };
         let (mut snapshot, mut now, shedding) = (None, begun, &self.executor.shedding);
+        let (mut patience, mut runs) = (PATIENCE_MAX, 0);
         for number in 1..=TURN_REQUESTS_ALONE {
             let (queued, overlay) = match self
                 .queue
@@ -156,13 +159,14 @@ impl Turn<'_> {
                     }
                     continue;
                 }
-                Taken::NotAccepted | Taken::Nothing => return Ended::Here,
+                Taken::NotAccepted | Taken::Nothing => break,
             };
             if self.queue.bucket == DIRECTORY || overlay.is_placing() {
                 // Deletions of buckets change the directory too, and do not go through its queue.
                 snapshot = None;
             }
-            self.proposals.begin_run();
+            (patience, runs) = (patience.min(now - queued.arrived), runs + 1);
+            self.proposals.begin_run(patience);
             self.run_request(term, queued, overlay, &mut snapshot);
             now = Instant::now();
             let elapsed = now - begun;
@@ -172,20 +176,20 @@ impl Turn<'_> {
                     || self.proposals.has_earlier_turns()
                     || self.executor.pool.has_ready_bucket()
             };
-            if elapsed > TURN_TIME_ALONE || (is_long && others_wait()) {
+            if elapsed > TURN_TIME_ALONE.max(patience) || (is_long && others_wait()) {
                 break;
             }
         }
+        self.queue.note_cost((now - begun).checked_div(runs).unwrap_or_default());
         Ended::Here
     }
 
     /// Returns true if this thread's lane runs such a request.
     fn is_for_this_lane(&self, queued: &QueuedRequest) -> bool {
         let in_the_slow_lane = self.lane.get() == Lane::Slow;
-        queued
-            .slow_name()
-            .is_some_and(|name| self.executor.slow_scripts.contains(self.queue.bucket, name))
-            == in_the_slow_lane
+        queued.slow_name().is_some_and(|name| {
+            self.executor.slow_scripts.exceeds(self.queue.bucket, name, self.queue.credit.get())
+        }) == in_the_slow_lane
     }
 
     /// Gives the bucket to the slow lane for its next request, and returns true. If that lane is full, refuses the request.
@@ -234,7 +238,8 @@ impl Turn<'_> {
         }
         let Some(TurnSnapshot { view, meta }) = snapshot else { return };
         let (executor, bucket) = (self.executor, self.queue.bucket);
-        let stopwatch = Rc::new(Stopwatch::start(self.proposals, &self.lane));
+        let stopwatch =
+            Rc::new(Stopwatch::start(self.proposals, &self.lane, self.queue.credit.get()));
         let mut context = Context {
             request: &queued.request,
             bucket,
@@ -259,6 +264,7 @@ impl Turn<'_> {
         queued.reach(Stage::Ran);
         self.note_time(&queued, &stopwatch);
         let took = stopwatch.begun().elapsed();
+        self.queue.credit.note_run(took, executor.settings.slow_after);
         let waited =
             if queued.is_resumed() { Duration::ZERO } else { stopwatch.begun() - queued.arrived };
         executor.stats.usage.add_run(

@@ -5,6 +5,9 @@
 //! tasks must go on, but moving them costs more than a fast read. So reads stay on their thread while they are fast on
 //! average.
 //!
+//! On a busy machine a read also takes long because its thread waits for a core. So a slow read counts only if its thread has
+//! blocked. Finding that out costs a system call, which only the reads after a slow one make.
+//!
 //! While they are slow, work that runs in [`memory_only`] stops at its first miss. Its caller repeats it on a thread that may wait.
 
 use std::cell::Cell;
@@ -20,6 +23,10 @@ use super::threads::run_blocking;
 const READS: u64 = 32;
 /// Reads that take longer than this on average leave their thread.
 const FAST: Duration = Duration::from_micros(150);
+/// A read counts for at most this, so that a single one does not make the disk slow.
+const SAMPLE_MAX: Duration = Duration::from_millis(4);
+/// The reads after a slow one for which the kernel is asked.
+const WATCHED_READS: u64 = 64;
 
 type Found<'db> = Result<Option<DBPinnableSlice<'db>>, rocksdb::Error>;
 
@@ -44,12 +51,16 @@ pub(super) fn note_miss(error: &rocksdb::Error) -> bool {
 
 /// The average time of recent reads.
 #[derive(Default)]
-pub(super) struct ReadTime(AtomicU64);
+pub(super) struct ReadTime {
+    nanoseconds: AtomicU64,
+    /// The reads that are still to be watched.
+    watched: AtomicU64,
+}
 
 impl ReadTime {
     /// Returns true if reads wait for the disk.
     pub(super) fn is_slow(&self) -> bool {
-        u128::from(self.0.load(Ordering::Relaxed)) > FAST.as_nanos()
+        u128::from(self.nanoseconds.load(Ordering::Relaxed)) > FAST.as_nanos()
     }
 
     /// Returns true if this thread's reads must stay in memory.
@@ -81,17 +92,37 @@ impl ReadTime {
     }
 
     pub(super) fn timed<T>(&self, read: impl FnOnce() -> T) -> T {
-        let begun = Instant::now();
-        let found = read();
-        self.note(begun.elapsed());
+        let watched = self.watched.load(Ordering::Relaxed);
+        let (blocked, begun) = ((watched > 0).then(times_blocked), Instant::now());
+        let (found, took) = (read(), begun.elapsed());
+        if took <= FAST || blocked.is_some_and(|before| times_blocked() > before) {
+            self.note(took.min(SAMPLE_MAX));
+        } else {
+            self.note(Duration::ZERO);
+        }
+        self.watched.store(
+            if took > FAST { WATCHED_READS } else { watched.saturating_sub(1) },
+            Ordering::Relaxed,
+        );
         found
     }
 
     /// Threads that do this at the same time may lose a read: the average is only approximate.
     pub(super) fn note(&self, took: Duration) {
         let took = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX / READS);
-        let average = self.0.load(Ordering::Relaxed);
-        self.0.store(average - average / READS + took / READS, Ordering::Relaxed);
+        let average = self.nanoseconds.load(Ordering::Relaxed);
+        self.nanoseconds.store(average - average / READS + took / READS, Ordering::Relaxed);
+    }
+}
+
+/// The voluntary context switches of this thread.
+#[expect(unsafe_code, reason = "rustix has no `getrusage`")]
+fn times_blocked() -> libc::c_long {
+    // SAFETY: the structure holds only integers, and the call writes nothing else.
+    unsafe {
+        let mut usage = std::mem::zeroed();
+        libc::getrusage(libc::RUSAGE_THREAD, &raw mut usage);
+        usage.ru_nvcsw
     }
 }
 
@@ -100,15 +131,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_slow_read_counts_until_many_were_fast() {
+    fn only_reads_that_block_make_the_disk_slow_until_many_were_fast() {
         let time = ReadTime::default();
-        (0..100).for_each(|_| time.note(Duration::from_micros(3)));
-        assert!(!time.is_slow());
-        time.note(Duration::from_millis(10));
+        for _ in 0..5 {
+            let begun = Instant::now();
+            time.timed(|| while begun.elapsed() < SAMPLE_MAX {});
+        }
+        let after_each = [(); 2].map(|()| {
+            time.timed(|| std::thread::sleep(3 * SAMPLE_MAX));
+            time.is_slow()
+        });
+        assert_eq!(after_each, [false, true]);
+        (0..10).for_each(|_| time.timed(|| ()));
         assert!(time.is_slow());
-        (0..10).for_each(|_| time.note(Duration::from_micros(3)));
-        assert!(time.is_slow());
-        (0..100).for_each(|_| time.note(Duration::from_micros(3)));
+        (0..100).for_each(|_| time.timed(|| ()));
         assert!(!time.is_slow());
     }
 }

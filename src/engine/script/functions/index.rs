@@ -15,13 +15,15 @@ use crate::script::functions::continuation::Continuation;
 use crate::script::functions::json::{self, PAGE_MARK};
 use crate::script::functions::{checks, json_origins};
 use crate::script::host::Host;
-use crate::script::luau::binding::function;
+use crate::script::luau::binding::{function, pure_function};
 use crate::script::luau::fallible::has_metatable;
 use crate::script::luau::raw::{FIRST, Stack, with_stack};
 use crate::script::luau::stack::raise;
 use crate::script::numbers;
 use crate::script::value::{self, unwrapped};
 
+/// The registry key of the metatable that all indexes share.
+pub(in crate::script) const INDEX_METATABLE: &str = "index metatable";
 const SCALAR: &str = "a string, a finite number, a boolean or kvdb.json.null";
 const OTHER_TYPE: &str = "the index has values of another type than the bound of this range: pass `start = false` to exclude \
     records without the field, and convert a parameter with `tonumber`";
@@ -80,6 +82,7 @@ pub(super) fn register(
     metatable.raw_set("__metatable", false)?;
     methods.set_readonly(true);
     metatable.set_readonly(true);
+    lua.set_named_registry_value(INDEX_METATABLE, &metatable)?;
     // The name is looked up by each query, so a module may name an index that only some of its routes need.
     let index = move |_: &Host, lua: &Lua, name: Value| {
         if !name.is_string() {
@@ -90,8 +93,8 @@ pub(super) fn register(
         index.set_readonly(true);
         Ok(index)
     };
-    kvdb.raw_set("index", function(lua, host, index)?)?;
-    kvdb.raw_set("fold", function(lua, host, |host, lua, text| fold(host, lua, &text))?)?;
+    kvdb.raw_set("index", pure_function(lua, host, index)?)?;
+    kvdb.raw_set("fold", pure_function(lua, host, |host, lua, text| fold(host, lua, &text))?)?;
     kvdb.raw_set("duplicate", function(lua, host, |host, _, error| duplicate(host, &error))?)
 }
 

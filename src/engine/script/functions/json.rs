@@ -31,6 +31,7 @@ use crate::script::luau::binding::pure_function;
 use crate::script::luau::budget::OrMessage;
 use crate::script::luau::compile::BYTE_ORDER_MARK;
 use crate::script::luau::raw::{Slot, Stack, with_stack};
+use crate::script::luau::shapes::{self, FIELDS_MAX, NAME_END, NAMES_BYTES_MAX};
 use crate::script::numbers::integer;
 
 /// Builds `kvdb.json`.
@@ -107,9 +108,7 @@ pub(super) fn parse(
             may_be_request,
             numbers: NumberTexts::new(text),
             original: None,
-            model: None,
-            names: None,
-            is_regular: true,
+            names: Vec::with_capacity(512),
         };
         // One check of the whole text is quicker than one of each string.
         let decoded = match str::from_utf8(text) {
@@ -121,15 +120,7 @@ pub(super) fn parse(
     Ok(decoded.map(|()| value).map_err(|error| error.to_string()))
 }
 
-/// The names of an object's fields in the order of the text. Each is followed by [`NAME_END`].
-type Names = smallvec::SmallVec<[u8; 128]>;
-/// UTF-8 never has this byte.
-const NAME_END: u8 = 0xff;
-
-/// Pushes the next JSON value onto the stack.
-///
-/// A table that grows is rehashed several times, and one with reserved room has another order of `pairs`. So an object in an array
-/// begins as a copy of the one before it. If it has the same names, it ends up exactly as if it had grown.
+/// Pushes the next JSON value onto the stack. The values of an object stay there until all its names are known.
 struct Decoder<'a, 'l> {
     host: &'a Host,
     lua: &'a Lua,
@@ -141,12 +132,34 @@ struct Decoder<'a, 'l> {
     numbers: NumberTexts<'a>,
     /// The original text of the number that was just pushed, if it needs one.
     original: Option<Vec<u8>>,
-    /// The array whose last item the next object may copy, and the names of that item.
-    model: Option<(Slot, Names)>,
-    /// The names of the object that was just pushed, unless it is a proxy.
-    names: Option<Names>,
-    /// False once a copy was useless. The rest of the document then makes none.
-    is_regular: bool,
+    /// The names of the values that wait on the stack, for all open objects.
+    names: Vec<u8>,
+}
+
+/// Adds the next name of an object to the decoder's names. It costs the same steps as a string.
+struct Name<'d, 'a, 'l>(&'d mut Decoder<'a, 'l>);
+
+impl<'de> DeserializeSeed<'de> for Name<'_, '_, '_> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
+        self.0.carry(self.0.host.budget.charge(1))?;
+        deserializer.deserialize_any(self)
+    }
+}
+
+impl Visitor<'_> for Name<'_, '_, '_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a name")
+    }
+
+    fn visit_str<E: serde::de::Error>(self, name: &str) -> Result<(), E> {
+        self.0.names.extend_from_slice(name.as_bytes());
+        self.0.names.push(NAME_END);
+        self.0.carry(self.0.host.budget.charge_bytes(name.len()))
+    }
 }
 
 impl Decoder<'_, '_> {
@@ -161,12 +174,12 @@ impl Decoder<'_, '_> {
     fn keep_original<E: serde::de::Error>(
         &mut self,
         texts: &mut Option<Table>,
-        key: impl FnOnce(&mut Stack<'_>) -> mlua::Result<Value>,
+        key: impl FnOnce(&Self) -> mlua::Result<Value>,
     ) -> Result<(), E> {
         let Some(text) = self.original.take() else { return Ok(()) };
         let table = texts.take().map_or_else(|| self.lua.create_table(), Ok);
         let kept = table.and_then(|table| {
-            texts.insert(table).raw_set(key(self.stack)?, self.lua.create_string(text)?)
+            texts.insert(table).raw_set(key(self)?, self.lua.create_string(text)?)
         });
         self.carry(kept)
     }
@@ -183,30 +196,14 @@ impl Decoder<'_, '_> {
         self.push(&Value::Table(proxy))
     }
 
-    /// Pushes the table for an array or object: a copy of an array's last item, or an empty one.
-    fn open<E: serde::de::Error>(&mut self, array: Option<Slot>) -> Result<Slot, E> {
-        if self.depth >= DEPTH_MAX {
-            return Err(E::custom(format!("more than {DEPTH_MAX} levels")));
-        }
+    /// Begins an array or object.
+    fn open<E: serde::de::Error>(&mut self) -> Result<(), E> {
         self.depth += 1;
-        let Some(array) = array else { return Ok(self.stack.push_table(0)) };
-        self.stack.push_item(array, self.stack.len(array));
-        Ok(self.stack.clone_top())
-    }
-
-    /// Replaces a copy by a table that has grown, with only these fields.
-    fn regrow(&mut self, copy: Slot, names: &[u8]) {
-        let table = self.stack.push_table(0);
-        for name in names
-            .split_inclusive(|byte| *byte == NAME_END)
-            .filter_map(|name| name.strip_suffix(&[NAME_END]))
-        {
-            self.stack.push_text(name);
-            self.stack.push_field(copy, name);
-            self.stack.pop_field(table);
+        if self.depth > DEPTH_MAX {
+            Err(E::custom(format!("more than {DEPTH_MAX} levels")))
+        } else {
+            Ok(())
         }
-        self.stack.pop_into(copy);
-        self.is_regular = false;
     }
 
     /// Keeps a Lua error while serde reports its own.
@@ -282,44 +279,53 @@ impl<'de> Visitor<'de> for &mut Decoder<'_, '_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
-        let (table, mut texts) = (self.open(None)?, None);
-        (self.model, self.names) = (None, None);
+        self.open()?;
+        let (table, mut texts) = (self.stack.push_table(0), None);
         while items.next_element_seed(&mut *self)?.is_some() {
-            self.model = self.names.take().filter(|_| self.is_regular).map(|names| (table, names));
             self.stack.pop_item(table);
-            self.keep_original(&mut texts, |stack| Ok(Value::Integer(stack.len(table).into())))?;
+            self.keep_original(&mut texts, |own| Ok(Value::Integer(own.stack.len(table).into())))?;
         }
-        self.model = None;
         self.stack.set_metatable(table, ARRAY_MT);
         self.close(table, texts)
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<(), A::Error> {
-        let (mut model, mut names) = (self.model.take(), Names::new());
-        let (table, mut texts) = (self.open(model.as_ref().map(|(array, _)| *array))?, None);
-        while fields.next_key_seed(&mut *self)?.is_some() {
-            let (key, known) = (self.stack.top(), names.len());
-            names.extend_from_slice(self.stack.text(key).unwrap_or_default());
-            names.push(NAME_END);
-            if model.take_if(|(_, own)| own.get(known..names.len()) != names.get(known..)).is_some()
-            {
-                self.regrow(table, names.split_at(known).0);
-            }
+        self.open()?;
+        // This only holds the table's place.
+        self.stack.push_copy(ARRAY_MT);
+        let (table, start) = (self.stack.top(), self.names.len());
+        let (mut texts, mut count, mut is_large) = (None, 0, false);
+        while let (known, Some(())) = (self.names.len(), fields.next_key_seed(Name(self))?) {
             fields.next_value_seed(&mut *self)?;
-            self.keep_original(&mut texts, |stack| stack.value(key))?;
-            self.stack.pop_field(table);
+            let name = known..self.names.len() - 1;
+            self.keep_original(&mut texts, |own| {
+                lua_string(own.lua, own.names.get(name).unwrap_or_default())
+            })?;
+            count += 1;
+            if is_large || count > FIELDS_MAX || self.names.len() - start > NAMES_BYTES_MAX {
+                if !std::mem::replace(&mut is_large, true) {
+                    self.stack.push_table(0);
+                    self.stack.pop_into(table);
+                }
+                shapes::add_fields(self.stack, table, self.names.drain(start..).as_slice());
+            }
         }
-        if model.is_some_and(|(_, own)| own.len() > names.len()) {
-            self.regrow(table, &names);
+        if !is_large {
+            let built = self.host.shapes.borrow_mut().build(
+                self.lua,
+                self.stack,
+                table,
+                self.names.drain(start..).as_slice(),
+            );
+            self.carry(built)?;
         }
-        if names.is_empty() && self.may_be_request {
+        if count == 0 && self.may_be_request {
             let noted = self
                 .stack
                 .value(table)
                 .and_then(|table| json_origins::note_empty(self.host, self.lua, &table));
             self.carry(noted)?;
         }
-        self.names = texts.is_none().then_some(names);
         self.close(table, texts)
     }
 }

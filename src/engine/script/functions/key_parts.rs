@@ -3,11 +3,12 @@
 use std::rc::Rc;
 
 use kvdb_core::kv::limits::KEY_BYTES_MAX;
-use mlua::{Lua, MultiValue, Table, Value};
+use mlua::{Lua, Table, Value};
 
-use crate::script::arguments::{lua_string, wrong_type};
+use crate::script::arguments::wrong_type;
 use crate::script::host::Host;
 use crate::script::luau::binding::pure_function;
+use crate::script::luau::raw::{Argument, Arguments, Results, results};
 use crate::script::luau::stack::raise;
 use crate::script::{numbers, value};
 
@@ -22,33 +23,43 @@ pub(super) fn register(
     info_mt: &Table,
 ) -> mlua::Result<()> {
     let info_mt = info_mt.clone();
-    let key = move |host: &Host, lua: &Lua, parts: MultiValue| {
+    let key = move |host: &Host, lua: &Lua, Arguments(mut parts)| {
         host.budget.charge(parts.len())?;
-        let parts = value::without_info(lua, parts, &info_mt)?;
-        parts.iter().try_for_each(|part| host.check_exact(lua, part))?;
+        for at in (0..parts.len()).rev() {
+            match parts.get(at) {
+                Some(Argument::Other(part)) if value::is_info(lua, part, &info_mt)? => {
+                    drop(parts.remove(at))
+                }
+                Some(Argument::Other(part)) => host.check_exact(lua, part)?,
+                _ => {}
+            }
+        }
         join(lua, &parts)
     };
     kvdb.raw_set("key", pure_function(lua, host, key)?)
 }
 
-fn join(lua: &Lua, parts: &MultiValue) -> mlua::Result<Value> {
-    let mut key = Vec::with_capacity(64);
+fn join(lua: &Lua, parts: &[Argument]) -> mlua::Result<Results> {
+    let mut key = Vec::with_capacity(128);
     for (index, part) in parts.iter().enumerate() {
         if index > 0 {
             key.push(b':');
         }
-        match (part, numbers::whole(part)) {
-            (Value::String(text), _) => push_text(&mut key, &text.as_bytes()),
-            (_, Some(int @ 0..)) => push_digits(&mut key, int.unsigned_abs()),
-            (other, _) => {
-                return Err(wrong_type(
-                    lua,
-                    "key",
-                    index + 1,
-                    "string or whole number from 0",
-                    other,
-                ));
-            }
+        match part {
+            Argument::Text(text) => push_text(&mut key, text),
+            Argument::Other(Value::String(text)) => push_text(&mut key, &text.as_bytes()),
+            Argument::Other(other) => match numbers::whole(other) {
+                Some(int @ 0..) => push_digits(&mut key, int.unsigned_abs()),
+                _ => {
+                    return Err(wrong_type(
+                        lua,
+                        "key",
+                        index + 1,
+                        "string or whole number from 0",
+                        other,
+                    ));
+                }
+            },
         }
         if key.len() > KEY_BYTES_MAX {
             return Err(raise(
@@ -57,7 +68,10 @@ fn join(lua: &Lua, parts: &MultiValue) -> mlua::Result<Value> {
             ));
         }
     }
-    lua_string(lua, key)
+    results(lua, key.len(), |stack| {
+        stack.push_text(&key);
+        Ok(())
+    })
 }
 
 /// Padding with `format!` would take most of the function's time.
@@ -66,6 +80,9 @@ fn push_digits(key: &mut Vec<u8>, mut int: u64) {
     for digit in digits.iter_mut().rev() {
         *digit += (int % 10) as u8;
         int /= 10;
+        if int == 0 {
+            break;
+        }
     }
     key.extend_from_slice(&digits);
 }

@@ -45,6 +45,7 @@ use mlua::{Lua, Table, Value};
 
 pub(super) use self::checks::globals_metatable;
 pub(super) use self::coordination::{BUILTIN_MODULES, builtin_modules};
+pub(super) use self::index::INDEX_METATABLE;
 pub(super) use self::library::replace_library;
 pub(super) use self::require::{relative_name, require};
 use kvdb_core::error::Error;

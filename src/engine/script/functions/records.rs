@@ -7,10 +7,11 @@ use mlua::{Function, Lua, Table, Value};
 
 use super::key_options::KeyOptions;
 use super::{json, keys};
-use crate::script::arguments::{self, Options, wrong_type};
+use crate::script::arguments::{Options, wrong_type};
 use crate::script::host::Host;
 use crate::script::luau::binding::{function, pure_function};
 use crate::script::luau::fallible;
+use crate::script::luau::raw::Argument;
 use crate::script::luau::stack::raise;
 
 /// Adds the functions to `kvdb.json`.
@@ -22,14 +23,16 @@ pub(super) fn register(
     info_mt: &Table,
 ) -> mlua::Result<()> {
     let (mark, info) = (array_mt.clone(), info_mt.clone());
-    let get = move |host: &Host, lua: &Lua, (key, options): (Value, Value)| {
-        KeyOptions::of_surplus(
-            host,
-            &Options { lua, function: "json.get", names: &[] },
-            &info,
-            &options,
-        )?;
-        get(host, lua, &mark, &key)
+    let get = move |host: &Host, lua: &Lua, (key, options): (Argument, Value)| {
+        if !options.is_nil() {
+            KeyOptions::of_surplus(
+                host,
+                &Options { lua, function: "json.get", names: &[] },
+                &info,
+                &options,
+            )?;
+        }
+        get(host, lua, &mark, key)
     };
     json.raw_set("get", function(lua, host, get)?)?;
     let (mark, info_mt) = (array_mt.clone(), info_mt.clone());
@@ -48,8 +51,8 @@ pub(super) fn register(
     json.raw_set("array", pure_function(lua, host, array)?)
 }
 
-fn get(host: &Host, lua: &Lua, array_mt: &Table, key: &Value) -> mlua::Result<Value> {
-    let name = arguments::string(lua, "json.get", 1, key)?;
+fn get(host: &Host, lua: &Lua, array_mt: &Table, key: Argument) -> mlua::Result<Value> {
+    let name = host.key_text(lua, "json.get", key)?;
     let key = host.session()?.key(name, Permission::Read);
     let key = host.or_raise(lua, "json.get", key)?;
     let found = host.session()?.txn.get(&key);
@@ -64,9 +67,9 @@ fn set(
     host: &Host,
     lua: &Lua,
     (array_mt, info_mt): (&Table, &Table),
-    (key, value, options): (Value, Value, Value),
+    (key, value, options): (Argument, Value, Value),
 ) -> mlua::Result<()> {
-    let name = arguments::string(lua, "json.set", 1, &key)?;
+    let name = host.key_text(lua, "json.set", key)?;
     if value.is_nil() {
         return Err(raise(
             lua,

@@ -10,6 +10,7 @@ use super::store::{INSTANCE_BYTES_MAX, Key, OVERHEAD_BYTES};
 use super::{COST, DEPENDENCIES, Instance, Keeper, OBJECTS, ROWS, Recording, is_broken};
 use crate::script::host::Host;
 use crate::script::kind::CallKind;
+use crate::script::luau::fallible::unmetered;
 use crate::script::luau::layout::{Layout, is_in_coroutine};
 
 /// A module that the call has not loaded yet.
@@ -232,12 +233,4 @@ fn take_fields(lua: &Lua, fields: &Table) -> mlua::Result<Table> {
     let copy = lua.create_table()?;
     fields.for_each(|name: Value, value: Value| copy.raw_set(name, value))?;
     fields.clear().map(|()| copy)
-}
-
-/// Runs the keeper's own work, whose memory does not count towards the call's limit.
-fn unmetered<T>(lua: &Lua, work: impl FnOnce() -> mlua::Result<T>) -> mlua::Result<T> {
-    let (limit, used) = (lua.set_memory_limit(0)?, lua.used_memory());
-    let result = work();
-    lua.set_memory_limit(limit + lua.used_memory().saturating_sub(used))?;
-    result
 }

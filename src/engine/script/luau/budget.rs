@@ -315,7 +315,7 @@ impl Budget {
     pub(in crate::script) fn check_limits(&self, lua: &Lua, error: mlua::Error) -> mlua::Error {
         let error = self.classify(lua, error);
         let error = if is_out_of_memory(&error) { self.out_of_memory() } else { error };
-        if self.stopped.get() && self.place.borrow().is_none() {
+        if self.fatal.borrow().is_some() && self.place.borrow().is_none() {
             self.note_location(lua);
         }
         error

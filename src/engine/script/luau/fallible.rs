@@ -79,3 +79,16 @@ pub(in crate::script) fn call_unlimited(
     lua.set_memory_limit(limit)?;
     results
 }
+
+/// Runs the work of a cache, whose memory does not count towards the call's limit.
+pub(in crate::script) fn unmetered<T>(
+    lua: &Lua,
+    work: impl FnOnce() -> mlua::Result<T>,
+) -> mlua::Result<T> {
+    let (limit, used) = (lua.set_memory_limit(0)?, lua.used_memory());
+    let result = work();
+    if limit > 0 {
+        lua.set_memory_limit(limit + lua.used_memory().saturating_sub(used))?;
+    }
+    result
+}

@@ -16,4 +16,5 @@ pub(super) mod lexer;
 pub(super) mod raw;
 mod sampler;
 pub(super) mod sandbox;
+pub(super) mod shapes;
 pub(super) mod stack;

@@ -86,7 +86,9 @@ impl Sandbox {
             layout.precede_interrupt(&lua, move |used| meter.budget.try_tick(used));
             // An extension may have state that its functions change without a host function.
             if extension.is_none() {
-                let roots = [all, frozen].into_iter().chain(globals.builtin.iter().cloned());
+                let of_indexes = lua.named_registry_value(functions::INDEX_METATABLE)?;
+                let roots =
+                    [all, frozen, of_indexes].into_iter().chain(globals.builtin.iter().cloned());
                 host.keeper.share(&lua, layout, roots.map(Value::Table).collect())?;
             }
         }

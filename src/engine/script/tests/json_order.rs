@@ -43,3 +43,25 @@ fn an_object_in_an_array_is_the_same_as_one_that_is_decoded_alone() {
         assert_eq!(world.var("all", &format!("[{}]", items.join(","))).prints(source), "same");
     }
 }
+
+#[test]
+fn an_object_has_the_order_of_a_grown_table_and_one_cost_whatever_the_vm_has_decoded_before() {
+    let source = r#"for count = 0, 70 do
+            local grown, parts = {}, {}
+            for at = 1, count do
+                local name = kvdb.var.prefix .. (at % 66)
+                grown[name], parts[at] = at, `"{name}":{at}`
+            end
+            local decoded = kvdb.json.decode("{" .. table.concat(parts, ",") .. "}")
+            decoded.added, grown.added = 1, 1
+            assert(kvdb.json.encode(decoded) == kvdb.json.encode(grown), count)
+        end"#;
+    let mut world = world();
+    for prefix in ["a", "a name with which the names exceed their limit", "b", "c"] {
+        world = world.var("prefix", prefix);
+        let fuel = [(); 3]
+            .map(|()| world.run(source))
+            .map(|run| run.result.map(|_| run.cost.fuel).unwrap());
+        assert_eq!(fuel, [fuel[0]; 3]);
+    }
+}

@@ -25,6 +25,7 @@ return M"#;
 
 /// Modules by name, each with the start of the reason why it is not kept. Each result has a function `show`.
 const MODULES: &[(&str, &str, &str)] = &[
+    ("indexed", "local users = kvdb.index(kvdb.fold('Email')) return {users = users}", ""),
     ("base", BASE, ""),
     (
         "reads",

@@ -7,6 +7,7 @@
 //!
 //! A bucket whose next script is known to compute for long ([`self::slow_scripts`]) goes to the slow lane before the
 //! script begins. So only the first runs of a script compute at full priority, and cost a thread with its compiled scripts.
+//! A bucket whose calls are mostly short has [`credit`] for an occasional long one.
 //!
 //! The number of long requests is bounded, and so is the number of buckets that wait for the slow lane. Beyond that, a
 //! long request is refused; else such requests could stop the node. A bucket stays in order in either lane: it waits in
@@ -21,6 +22,7 @@
 //! While many buckets wait for a commit, a ready bucket wakes no thread until more are ready or those commits are done. Many quiet
 //! buckets thus share syncs and messages, as the requests of one busy bucket do.
 
+pub(super) mod credit;
 pub(super) mod slow_scripts;
 pub(super) mod stopwatch;
 pub(super) mod threads;
@@ -136,6 +138,11 @@ impl Pool {
     /// Returns true if a bucket waits for a thread of the fast lane.
     pub(super) fn has_ready_bucket(&self) -> bool {
         !self.lanes.lock().ready.is_empty()
+    }
+
+    /// Returns true if another bucket would find a thread in the fast lane.
+    pub(super) fn has_idle_thread(&self) -> bool {
+        !self.lanes.lock().fast_waiting.is_empty()
     }
 
     /// Gives a bucket to the slow lane, if there is room. The calling thread must not touch the bucket any more.

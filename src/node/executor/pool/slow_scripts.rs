@@ -47,9 +47,19 @@ impl SlowScripts {
     }
 
     pub(crate) fn contains(&self, bucket: BucketId, name: &str) -> bool {
+        self.exceeds(bucket, name, Duration::ZERO)
+    }
+
+    /// Returns true if a script is slow, and takes longer than this on average.
+    pub(crate) fn exceeds(&self, bucket: BucketId, name: &str, time: Duration) -> bool {
         // A script that is being noted at this moment may be missed; its next run finds it again.
         self.count.load(Ordering::Relaxed) > 0
-            && self.scripts.lock().slow.contains_key(&self.key(bucket, name))
+            && self
+                .scripts
+                .lock()
+                .slow
+                .get(&self.key(bucket, name))
+                .is_some_and(|slow| slow.time >= time)
     }
 
     /// Notes the time that a script has computed.

@@ -10,13 +10,14 @@ use kvdb_engine::script::Watchdog;
 
 use super::time_limit::TimeLimit;
 use super::{Lane, threads};
-use crate::executor::proposals::{TURN_TIME_MAX, TurnProposals};
+use crate::executor::proposals::TurnProposals;
 
 /// The time of one request.
 pub(crate) struct Stopwatch {
     proposals: Arc<TurnProposals>,
     lane: Rc<Cell<Lane>>,
     time: TimeLimit,
+    credit: Duration,
     /// The last time at which the thread let others have its core.
     yielded: Cell<Instant>,
     /// The beginning of the period over which the script's share of a core is counted, and its time on a core until then.
@@ -24,12 +25,17 @@ pub(crate) struct Stopwatch {
 }
 
 impl Stopwatch {
-    pub(crate) fn start(proposals: &Arc<TurnProposals>, lane: &Rc<Cell<Lane>>) -> Self {
+    pub(crate) fn start(
+        proposals: &Arc<TurnProposals>,
+        lane: &Rc<Cell<Lane>>,
+        credit: Duration,
+    ) -> Self {
         let (proposals, lane) = (Arc::clone(proposals), Rc::clone(lane));
         let time = TimeLimit::start(&proposals.executor.settings.limits.script);
         let now = time.begun;
         Stopwatch {
             time,
+            credit,
             proposals,
             lane,
             yielded: Cell::new(now),
@@ -67,13 +73,17 @@ impl Stopwatch {
 
     /// Gives the thread's place in the fast lane to another, and moves the thread to the slow lane if the script spends
     /// its time computing.
-    fn leave_fast_lane(&self) -> Result<()> {
+    fn leave_fast_lane(&self, elapsed: Duration) -> Result<()> {
         let executor = &self.proposals.executor;
-        if self.lane.get() == Lane::Fast {
+        if self.lane.get() == Lane::Fast
+            && (elapsed > self.credit || !executor.pool.has_idle_thread())
+        {
             executor.pool.step_aside()?;
             self.lane.set(Lane::Aside);
         }
-        if self.lane.get() == Lane::Aside && self.computed() > executor.settings.slow_after {
+        if self.lane.get() == Lane::Aside
+            && self.computed() > executor.settings.slow_after.max(self.credit)
+        {
             executor.pool.enter_slow_lane();
             self.lane.set(Lane::Slow);
             threads::lower_priority();
@@ -87,12 +97,12 @@ impl Watchdog for Stopwatch {
         let elapsed = self.time.elapsed();
         let settings = &self.proposals.executor.settings;
         // The commands before this script do not wait for it.
-        if elapsed > TURN_TIME_MAX {
+        if elapsed > self.proposals.patience() {
             self.proposals.send();
         }
         self.time.check_at(elapsed)?;
         if elapsed > settings.slow_after {
-            self.leave_fast_lane()?;
+            self.leave_fast_lane(elapsed)?;
         }
         if self.lane.get() == Lane::Slow {
             self.yield_core();

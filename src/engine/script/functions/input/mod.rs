@@ -11,13 +11,13 @@ use smallvec::SmallVec;
 
 use self::rule::{Given, Rule};
 use super::{json, json_origins, json_proxy};
-use crate::script::arguments::{lua_string, wrong_type};
+use crate::script::arguments::wrong_type;
 use crate::script::call::{HttpRequest, REMOTE_ADDR};
 use crate::script::host::Host;
 use crate::script::kind::CallKind;
 use crate::script::luau::binding::function;
 use crate::script::luau::budget::OrMessage;
-use crate::script::luau::raw::{Cursor, FIRST, SECOND, Slot, Stack, with_stack};
+use crate::script::luau::raw::{Cursor, FIRST, SECOND, Slot, Stack, THIRD, with_stack};
 use crate::script::luau::stack::raise;
 
 /// Maximum parameters of one declaration.
@@ -43,13 +43,11 @@ pub(super) fn register(
         let sources = match rest.first() {
             None => Sources::of_request(host, lua, &array_mt)?,
             Some(Value::Nil) => Sources::default(),
-            Some(object) if rule::is_object(lua, object, &array_mt)? => {
-                Sources::of_object(lua, object)?
-            }
+            Some(object) if rule::is_object(lua, object, &array_mt)? => Sources::of_object(object)?,
             Some(_) => return Err(reject(host, "the input must be an object".to_owned())),
         };
         let (checked, result): (_, Value) =
-            with_stack(lua, (declaration, &read_absent), |stack| {
+            with_stack(lua, (declaration, &read_absent, sources.object.as_ref()), |stack| {
                 read(host, lua, &array_mt, &sources, stack)
             })?;
         checked.map_err(|problem| raise(lua, &format!("`kvdb.input`: {problem}")))?;
@@ -67,20 +65,15 @@ struct Sources {
     object: Option<Table>,
     /// The original texts of the object's long numbers.
     texts: Option<Table>,
-    /// True if the object is an earlier result, in which an absent field would raise an error.
-    is_result: bool,
 }
 
 impl Sources {
-    fn of_object(lua: &Lua, object: &Value) -> mlua::Result<Self> {
+    fn of_object(object: &Value) -> mlua::Result<Self> {
         let (object, texts) = match json_proxy::open(object)? {
             Some((fields, texts)) => (Some(fields), texts),
             None => (object.as_table().cloned(), None),
         };
-        let (is_result, ()) = with_stack(lua, object.clone(), |stack| {
-            Ok(stack.is_table(FIRST) && declaration(stack).is_some())
-        })?;
-        Ok(Sources { object, texts, is_result, ..Sources::default() })
+        Ok(Sources { object, texts, ..Sources::default() })
     }
 
     fn of_request(host: &Host, lua: &Lua, array_mt: &Table) -> mlua::Result<Self> {
@@ -109,7 +102,7 @@ impl Sources {
         {
             None => Sources::default(),
             Some(Ok(object)) if rule::is_object(lua, &object, array_mt)? => {
-                Sources::of_object(lua, &object)?
+                Sources::of_object(&object)?
             }
             Some(Ok(_)) => return Err(reject(host, "the body must be a JSON object".to_owned())),
             Some(Err(error)) => return Err(reject(host, format!("the body is not JSON: {error}"))),
@@ -117,8 +110,8 @@ impl Sources {
         Ok(Sources { request: Some(request), is_also_form: is_form && is_json, ..sources })
     }
 
-    /// All values that were given for a name.
-    fn values(&self, host: &Host, lua: &Lua, name: &str) -> mlua::Result<SmallVec<[Given; 1]>> {
+    /// The values that the query and the form have for a name.
+    fn texts_of(&self, host: &Host, name: &str) -> mlua::Result<SmallVec<[Given; 1]>> {
         let mut values = SmallVec::new();
         if let Some(request) = &self.request {
             host.budget.charge(request.fields.len())?;
@@ -149,19 +142,31 @@ impl Sources {
                 values.truncate(values.len().saturating_sub(in_form));
             }
         }
-        let Some(object) = &self.object else { return Ok(values) };
-        let name = lua_string(lua, name)?;
-        let value: Value = if self.is_result { object.raw_get(&name) } else { object.get(&name) }?;
-        if !value.is_nil() {
-            let original = |texts| json_proxy::text_of(texts, &name, &value);
-            let text = self.texts.as_ref().map(original).transpose()?.flatten();
-            values.push(text.map_or(Given::Value(value), Given::LongNumber));
-        }
         Ok(values)
+    }
+
+    /// The value that the object has for a name.
+    fn field(&self, stack: &mut Stack<'_>, name: Slot) -> mlua::Result<Option<Given>> {
+        let Some(object) = &self.object else { return Ok(None) };
+        let field = stack.push_field_at(THIRD, name);
+        let mut value = stack.value(field)?;
+        // In an earlier result, an absent field would raise an error.
+        if value.is_nil()
+            && stack.push_metatable(THIRD).is_some()
+            && declaration(stack, THIRD).is_none()
+        {
+            value = object.get(stack.value(name)?)?;
+        }
+        if value.is_nil() {
+            return Ok(None);
+        }
+        let original = |texts| json_proxy::text_of(texts, &stack.value(name)?, &value);
+        let text = self.texts.as_ref().map(original).transpose()?.flatten();
+        Ok(Some(text.map_or(Given::Value(value), Given::LongNumber)))
     }
 }
 
-/// Pushes the result, above the declaration and [`read_absent`]. Returns a message if the declaration is wrong.
+/// Pushes the result, above the declaration, [`read_absent`] and the object. Returns a message if the declaration is wrong.
 fn read(
     host: &Host,
     lua: &Lua,
@@ -191,10 +196,13 @@ fn read(
             }
         };
         let value = match &rule {
-            Ok(rule) => rule.apply(sources.values(host, lua, name)?)?,
+            Ok(rule) => rule.apply(
+                sources.texts_of(host, name)?.into_iter().chain(sources.field(stack, key)?),
+            )?,
             Err(problem) => return Ok(Err(format!("`{name}` {problem}"))),
         };
-        let value = value.map_err(|problem| problems.push(format!("`{name}` {problem}")));
+        let name = || String::from_utf8_lossy(stack.text(key).unwrap_or_default());
+        let value = value.map_err(|problem| problems.push(format!("`{}` {problem}", name())));
         stack.remove_from(declared);
         stack.push(&value.unwrap_or_default())?;
         stack.pop_field(result);
@@ -222,9 +230,9 @@ fn reject(host: &Host, message: String) -> mlua::Error {
     host.budget.stop()
 }
 
-/// Pushes the declaration of the first argument, if that is a result.
-fn declaration(stack: &mut Stack<'_>) -> Option<Slot> {
-    let metatable = stack.push_metatable(FIRST)?;
+/// Pushes the declaration of a table, if that is a result.
+fn declaration(stack: &mut Stack<'_>, table: Slot) -> Option<Slot> {
+    let metatable = stack.push_metatable(table)?;
     Some(stack.push_field(metatable, DECLARATION)).filter(|slot| stack.is_table(*slot))
 }
 
@@ -232,7 +240,7 @@ fn declaration(stack: &mut Stack<'_>) -> Option<Slot> {
 fn read_absent(_: &Host, lua: &Lua, (result, name): (Table, Value)) -> mlua::Result<()> {
     let Some(text) = name.as_string().map(LuaString::to_string_lossy) else { return Ok(()) };
     let (is_declared, ()) = with_stack(lua, result, |stack| {
-        let declared = declaration(stack).map(|own| stack.push_field(own, &text));
+        let declared = declaration(stack, FIRST).map(|own| stack.push_field(own, &text));
         declared.map_or(Ok(false), |slot| stack.value(slot).map(|value| !value.is_nil()))
     })?;
     match is_declared {

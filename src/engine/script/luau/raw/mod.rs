@@ -40,9 +40,17 @@ const RESERVED_SLOTS: c_int = 16;
 #[derive(Clone, Copy)]
 pub(in crate::script) struct Slot(c_int);
 
-/// The first two arguments of [`with_stack`].
+/// The first three arguments of [`with_stack`].
 pub(in crate::script) const FIRST: Slot = Slot(1);
 pub(in crate::script) const SECOND: Slot = Slot(2);
+pub(in crate::script) const THIRD: Slot = Slot(3);
+
+impl Slot {
+    /// The slots above this one.
+    pub(in crate::script) fn following(self) -> impl Iterator<Item = Slot> {
+        (self.0 + 1..).map(Slot)
+    }
+}
 
 /// The value in a slot, as far as it can be read without a reference.
 pub(in crate::script) enum Peeked<'s> {
@@ -84,7 +92,7 @@ pub(in crate::script) fn with_stack<T, R: FromLuaMulti>(
 }
 
 /// Bytes that need no allocation unless they are long.
-pub(in crate::script) type ShortBytes = smallvec::SmallVec<[u8; 64]>;
+pub(in crate::script) type ShortBytes = smallvec::SmallVec<[u8; 96]>;
 
 /// An argument of a host function. A string is copied straight from the stack, without a reference to it.
 pub(in crate::script) enum Argument {
@@ -108,6 +116,30 @@ impl FromLua for Argument {
                 None => Value::from_stack(index, lua).map(Argument::Other),
             }
         }
+    }
+}
+
+/// Any number of such arguments.
+pub(in crate::script) struct Arguments(pub(in crate::script) Vec<Argument>);
+
+impl FromLuaMulti for Arguments {
+    fn from_lua_multi(values: MultiValue, _: &Lua) -> mlua::Result<Self> {
+        Ok(Arguments(values.into_iter().map(Argument::Other).collect()))
+    }
+
+    unsafe fn from_stack_multi(count: c_int, lua: &RawLua) -> mlua::Result<Self> {
+        let mut all = Vec::with_capacity(count as usize);
+        for index in -count..0 {
+            // SAFETY: mlua has put that many values on the stack.
+            all.push(unsafe {
+                match text_at(lua.state(), index) {
+                    // Copies of long strings would evade the memory limit.
+                    Some(text) if text.len() <= 64 => Argument::Text(ShortBytes::from_slice(text)),
+                    _ => Argument::Other(Value::from_stack(index, lua)?),
+                }
+            });
+        }
+        Ok(Arguments(all))
     }
 }
 
@@ -282,6 +314,11 @@ impl Stack<'_> {
 
     /// Copies a value out of the stack. That is cheap only for nil, booleans and numbers.
     pub(in crate::script) fn value(&mut self, slot: Slot) -> mlua::Result<Value> {
+        if let Peeked::Number(number) = self.peek(slot)
+            && f64::from(number as i32).to_bits() == number.to_bits()
+        {
+            return Ok(Value::Integer(number as i64));
+        }
         self.reserve(4);
         unsafe { ffi::lua_pushvalue(self.state, self.index(slot)) };
         self.lua.exec_raw_lua(|lua| unsafe { lua.pop() })
@@ -333,13 +370,22 @@ impl Stack<'_> {
         self.top()
     }
 
-    /// Replaces the table on top by a shallow copy, whose fields are in the same places.
-    pub(in crate::script) fn clone_top(&mut self) -> Slot {
-        let top = self.top();
-        self.reserve(1);
-        unsafe { ffi::lua_clonetable(self.state, self.table(top)) };
-        self.pop_into(top);
-        top
+    /// Pops a shape, which is a list of a table and the names of its fields. Replaces `table` and the values above it by a
+    /// copy of that table with those values.
+    pub(in crate::script) fn pop_shape(&mut self, table: Slot) {
+        let shape = self.top();
+        let model = self.push_item(shape, 1);
+        self.reserve(3);
+        unsafe {
+            ffi::lua_clonetable(self.state, self.table(model));
+            for value in self.target(table, 3) + 1..shape.0 {
+                ffi::lua_rawgeti_(self.state, shape.0, value - table.0 + 1);
+                ffi::lua_pushvalue(self.state, value);
+                ffi::lua_rawset(self.state, -3);
+            }
+            ffi::lua_replace(self.state, table.0);
+            ffi::lua_settop(self.state, table.0);
+        }
     }
 
     /// Pops a value, and puts it in the place of a table below it.
@@ -409,6 +455,13 @@ impl Stack<'_> {
         let table = self.table(table);
         self.push_text(name);
         unsafe { ffi::lua_rawget(self.state, table) };
+        self.top()
+    }
+
+    /// The same for a name that is on the stack.
+    pub(in crate::script) fn push_field_at(&mut self, table: Slot, name: Slot) -> Slot {
+        self.push_copy(name);
+        unsafe { ffi::lua_rawget(self.state, self.target(table, 1)) };
         self.top()
     }
 
