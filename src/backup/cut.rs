@@ -1,6 +1,6 @@
 //! The place in the log where a restore ends.
 
-use kvdb_core::error::Result;
+use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::{BucketMeta, Command};
 
 use super::revision::Sought;
@@ -41,6 +41,20 @@ impl<'b> Cut<'b> {
             Some(sought) => !sought.is_reached(),
             None => self.until == Until::End || self.until.is_after(reached),
         }
+    }
+
+    /// Fails if a time ends the moment, and that of the first command after it is not known exactly.
+    pub(super) fn check_time(&self, is_inexact: bool) -> Result<()> {
+        let (true, Until::Time(_), Some(Moment { index, .. })) =
+            (is_inexact, self.until, self.left_out)
+        else {
+            return Ok(());
+        };
+        Err(Error::invalid(format!(
+            "entry {index} was written by a wrong clock, or in a bucket that was ahead of the clock, so it may precede the requested \
+             time: use --revision, or --index {} for the state before it",
+            index - 1
+        )))
     }
 
     /// Fails if the revision that ends the moment was not found.

@@ -39,7 +39,7 @@ use xxhash_rust::xxh3::Xxh3;
 use super::parts::ROWS_BYTES;
 
 /// The newest format. A bucket is exported in the oldest format that holds it, so that older releases can import it.
-pub const EXPORT_FORMAT: u32 = 6;
+pub const EXPORT_FORMAT: u32 = 7;
 
 /// One line. Each has only the fields of its kind.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -286,6 +286,7 @@ fn choose_format(
 
 fn format_of(app: Option<&AppInfo>, index_lines: &[Line]) -> u32 {
     match app {
+        Some(app) if app.config.callable.values().any(|own| own.tokens.is_some()) => 7,
         Some(app) if !app.config.triggers.is_empty() => 6,
         Some(app) if !app.config.cache.is_empty() => 4,
         _ if !index_lines.is_empty() => 3,

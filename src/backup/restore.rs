@@ -165,14 +165,7 @@ async fn attempt(
         })?;
         count(range.bytes);
     }
-    if let (true, Until::Time(_), Some(Moment { index, .. })) = (is_inexact, until, cut.left_out) {
-        return Err(Error::invalid(format!(
-            "entry {index} was written by a wrong clock, or in a bucket that was ahead of the clock, so it may precede the requested \
-             time: use --revision, or --index {} for the state before it",
-            index - 1
-        ))
-        .into());
-    }
+    cut.check_time(is_inexact)?;
     if cut.left_out.is_none() {
         check_reach(timeline, base, next, until, &cut)?;
     }

@@ -61,6 +61,8 @@ mutants! {
     /// Log entries are reported as synced when they are only written; a vote or a purge syncs them now and
     /// then. Found by set or append, power cut of all, durability.
     AckBeforeFsync = "ack-before-fsync",
+    /// Any named token may call a script that lists others. Found by the cluster test `script_tokens`.
+    AnyTokenCalls = "any-token-calls",
     /// A vote is sent before it is synced. This and the next two are found by the simulation of the replica.
     VoteUnsynced = "vote-unsynced",
     /// After a split vote, the candidates wait for the election timeout.

@@ -53,7 +53,7 @@ impl Check {
         problems.extend(lint(&tests, &modules.into_keys().collect())?);
         let mistakes =
             [likely_mistakes(&folder.scripts, &[]), likely_mistakes(&tests, &["test"])].concat();
-        let hazards = findings(&folder.scripts, |_, source| script::likely_hazards(source));
+        let hazards = hazards(&folder);
         hazards.iter().for_each(|problem| problem.print(Level::WARNING));
         let verdict = if mistakes.is_empty() && hazards.is_empty() { "problems" } else { "errors" };
         match folder.config.strict {
@@ -183,6 +183,18 @@ pub(super) fn lint(
     Ok(findings(scripts, |name, source| linter.lint(name, source, modules)))
 }
 
+/// Finds what is only a warning, even in a strict app.
+fn hazards(folder: &Folder) -> Vec<Problem> {
+    let patterns = folder.config.triggers.iter().filter(|(_, own)| own.prefix.contains(['*', '{']));
+    let patterns = patterns.map(|(name, own)| {
+        in_config(folder, &format!("trigger `{name}` may cover nothing: the prefix {:?} is literal text, and no pattern", own.prefix))
+    });
+    findings(&folder.scripts, |_, source| script::likely_hazards(source))
+        .into_iter()
+        .chain(patterns)
+        .collect()
+}
+
 fn likely_mistakes(scripts: &BTreeMap<String, Local>, provided: &[&str]) -> Vec<Problem> {
     findings(scripts, |_, source| script::likely_mistakes(source, provided))
 }
@@ -208,7 +220,7 @@ fn findings(
 
 /// Prints the likely mistakes in an app's scripts. They stop nothing, because such a script may work.
 pub(super) fn warn_of_mistakes(folder: &Folder) {
-    let hazards = findings(&folder.scripts, |_, source| script::likely_hazards(source));
+    let hazards = hazards(folder);
     likely_mistakes(&folder.scripts, &[])
         .iter()
         .chain(&hazards)

@@ -241,6 +241,16 @@ impl Push {
             removed
                 .map(|name| format!("trigger `{name}` is removed, so it sees no further changes")),
         );
+        // This is no risk to confirm, because a new question would stop scripted pushes.
+        for (name, old) in &stored.config.triggers {
+            if folder.config.triggers.get(name).is_some_and(|new| {
+                !old.prefix.starts_with(&new.prefix) || !new.on.is_superset(&old.on)
+            }) {
+                note(&format!(
+                    "warning: trigger `{name}` no longer sees all the changes that it saw before: check its `prefix` and `on`"
+                ));
+            }
+        }
         let scripts = client.scripts(&self.bucket).await?;
         let single = scripts
             .iter()
@@ -269,10 +279,10 @@ fn script_risks(folder: &Folder, stored: &AppInfo, scripts: &[ScriptInfo]) -> Ve
         let (name, run_as) =
             (&script.name, if script.run_as == "owner" { RunAs::Owner } else { RunAs::Caller });
         let old = match stored.scripts.contains_key(name) {
-            true => stored.config.callable.get(name).copied(),
-            false => Some(Callable { run_as, readonly: script.readonly }),
+            true => stored.config.callable.get(name).cloned(),
+            false => Some(Callable { run_as, readonly: script.readonly, tokens: None }),
         };
-        let new = folder.config.callable.get(name).copied();
+        let new = folder.config.callable.get(name).cloned();
         match folder.scripts.contains_key(name) {
             true if old != new => {
                 risks.push(format!("script `{name}` was {}, and becomes {}", mode(old), mode(new)))
@@ -299,9 +309,12 @@ fn index_risks(folder: &Folder, stored: &AppInfo, others: &[IndexInfo]) -> Vec<S
 }
 
 fn mode(callable: Option<Callable>) -> String {
-    let Some(Callable { run_as, readonly }) = callable else { return "private".to_owned() };
+    let Some(Callable { run_as, readonly, tokens }) = callable else { return "private".to_owned() };
     let who = if run_as == RunAs::Owner { "owner" } else { "caller" };
-    format!("callable as the {who}{}", if readonly { ", read-only" } else { "" })
+    let how = tokens.map_or(format!("as the {who}"), |names| {
+        format!("by the tokens {:?}", Vec::from_iter(names))
+    });
+    format!("callable {how}{}", if readonly { ", read-only" } else { "" })
 }
 
 fn summary(changes: &[Change<'_>], config: &AppConfig, stored: &AppInfo) -> String {

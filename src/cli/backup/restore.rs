@@ -193,6 +193,7 @@ impl Restore {
             data.display(),
             self.node_id
         ));
+        note("consumers of a feed must start over: their copies may have later changes");
         Ok(())
     }
 

@@ -243,10 +243,11 @@ impl Client {
         bucket: &str,
         prefix: &[u8],
         cursor: Option<&str>,
+        limit: u32,
         dry_run: bool,
     ) -> Result<Deleted> {
         let mut path = format!(
-            "{}?prefix={}&limit=1000&dry_run={dry_run}",
+            "{}?prefix={}&limit={limit}&dry_run={dry_run}",
             paths::prefix(bucket),
             paths::parameter(prefix)
         );

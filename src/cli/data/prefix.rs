@@ -49,14 +49,25 @@ impl Deletion<'_> {
 
     async fn walk(&self, dry_run: bool, count: &mut u64) -> Result<(), CliError> {
         let (progress, mut cursor, mut may_miss) = (StatusLine::alone(), None, false);
+        let mut limit = 1000;
         loop {
             let mut retry = Retry::default();
             let step = retry.run(async || {
                 self.client
-                    .delete_prefix(self.bucket, self.prefix, cursor.as_deref(), dry_run)
+                    .delete_prefix(self.bucket, self.prefix, cursor.as_deref(), limit, dry_run)
                     .await
             });
-            let step = step.await.map_err(|error| {
+            let step = step.await;
+            may_miss |= retry.was_unknown();
+            // The triggers of a whole page may exceed a limit of one transaction.
+            if limit > 1
+                && matches!(&step, Err(kvdb_client::ClientError::Refused { status: 413 | 500, .. }))
+                && !retry.was_unknown()
+            {
+                limit /= 2;
+                continue;
+            }
+            let step = step.map_err(|error| {
                 let remedy = "deleting by prefix needs version 0.3: upgrade all nodes";
                 match CliError::from(error.if_unknown_route(remedy)) {
                     failure if dry_run || failure.is_unknown() || !retry.was_unknown() => failure,
@@ -65,7 +76,6 @@ impl Deletion<'_> {
                     )),
                 }
             })?;
-            may_miss |= retry.was_unknown();
             (*count, cursor) = (*count + step.deleted, step.cursor);
             if cursor.is_none() {
                 break;

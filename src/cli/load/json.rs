@@ -42,9 +42,7 @@ pub(super) fn parse(
     let mut parser =
         Parser { format, layout, sink, place: &place, problem: None, has_values: None, count: 0 };
     let parsed = match format {
-        Format::Jsonl => deserializer
-            .into_iter::<Box<RawValue>>()
-            .try_for_each(|record| parser.take(None, &record?)),
+        Format::Jsonl => parser.lines(text),
         Format::Cloudflare => deserializer.deserialize_any(&mut parser).and_then(|()| {
             let mut rest = Vec::new();
             text.take(256).read_to_end(&mut rest).map_err(serde_json::Error::io)?;
@@ -180,6 +178,29 @@ struct CloudflareRecord {
 }
 
 impl Parser<'_> {
+    /// Parses whole lines, which is several times faster than a stream. From the first that is not one record, it continues as a stream.
+    fn lines(&mut self, mut text: impl BufRead) -> serde_json::Result<()> {
+        let (mut line, place) = (Vec::new(), self.place);
+        while (&mut text)
+            .take(RECORD_BYTES_MAX as u64)
+            .read_until(b'\n', &mut line)
+            .map_err(serde_json::Error::io)?
+            > 0
+            && line.ends_with(b"\n")
+            && let Ok(record) = serde_json::from_slice(&line)
+        {
+            self.take::<serde_json::Error>(None, record)?;
+            place.line.set(place.line.get() + 1);
+            line.clear();
+        }
+        // The parser counts the lines for its own messages.
+        let rest =
+            io::repeat(b'\n').take(place.line.get() - 1).chain(Counted(line.chain(text), place));
+        serde_json::Deserializer::from_reader(rest)
+            .into_iter::<Box<RawValue>>()
+            .try_for_each(|record| self.take(None, &record?))
+    }
+
     /// Takes an element of an array, or a member of an object.
     fn take<E: de::Error>(
         &mut self,
@@ -497,6 +518,11 @@ fn stored(value: &RawValue) -> Result<String> {
     if value.get().starts_with('"') {
         return serde_json::from_str(value.get())
             .map_err(|_| "a string has half of a surrogate pair".to_owned());
+    }
+    if memchr::memchr3(b' ', b'\n', b'\t', value.get().as_bytes()).is_none()
+        && !value.get().contains('\r')
+    {
+        return Ok(value.get().to_owned());
     }
     let (mut is_string, mut is_escaped) = (false, false);
     let is_kept = |c: &char| {

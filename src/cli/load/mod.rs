@@ -96,6 +96,16 @@ impl Load {
             (Input::open(&self.file, &self.layout)?, Target { client, bucket: &self.bucket });
         let checked = self.check(&input, &target).await.map_err(CliError::before_any_write)?;
         if self.dry_run {
+            // Only some credentials may read the app.
+            if !client
+                .app(&self.bucket)
+                .await
+                .is_ok_and(|app| app.is_none_or(|app| app.config.triggers.is_empty()))
+            {
+                note(
+                    "a dry run runs no triggers: if the bucket has any, they may still reject rows",
+                );
+            }
             return report(&format!("{}; nothing was written", self.summary(&checked)));
         }
         let mut done = Tally::default();

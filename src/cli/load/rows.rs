@@ -42,7 +42,7 @@ pub(super) struct Layout {
     /// The column or field with the key. Default: `key`.
     #[arg(long, value_name = "NAME", alias = "key-column")]
     pub(super) key_field: Option<String>,
-    /// Build the key from fields, as in `{country}:{address.zip}`. `{#}` is the row number, and `{####}` pads it with zeros. Stores the whole record, unless --value-field is given.
+    /// Build the key from fields, as in `{country}:{address.zip}`. `{#}` is the row number, and `{####}` pads it with zeros. `{id:integer}` and `{name:string}` are formatted as by `kvdb.key`. Stores the whole record, unless --value-field is given.
     #[arg(long, value_name = "TEMPLATE", value_parser = Template::parse, conflicts_with = "key_field")]
     pub(super) key_template: Option<Template>,
     /// JSON: the field that holds the records, as in `features` or `data.items`.

@@ -1,5 +1,7 @@
 //! Builds keys from the fields and the number of a record.
 
+use kvdb_core::kv::key_parts;
+
 /// The argument of `--key-template`.
 #[derive(Clone, Debug)]
 pub(super) struct Template(Vec<Part>);
@@ -57,9 +59,33 @@ impl Template {
             match part {
                 Part::Text(text) => key.push(*text),
                 Part::Number(width) => key.push_str(&format!("{number:0width$}", width = *width)),
-                Part::Field(name) => key.push_str(&field(name)?),
+                Part::Field(name) => key.push_str(
+                    &field(name).or_else(|missing| typed(name, &field).unwrap_or(Err(missing)))?,
+                ),
             }
         }
         Ok(key)
     }
+}
+
+/// Formats `{NAME:integer}` or `{NAME:string}` as `kvdb.key` does. A field that has this whole name comes first.
+fn typed(
+    name: &str,
+    field: impl Fn(&str) -> Result<String, String>,
+) -> Option<Result<String, String>> {
+    let (name, kind) =
+        name.rsplit_once(':').filter(|(_, kind)| matches!(*kind, "integer" | "string"))?;
+    Some(field(name).and_then(|text| {
+        let mut part = Vec::new();
+        match (kind, text.trim().parse::<i64>()) {
+            ("string", _) => key_parts::push_text(&mut part, text.as_bytes()),
+            (_, Ok(int @ 0..)) => key_parts::push_digits(&mut part, int.unsigned_abs()),
+            _ => {
+                return Err(format!(
+                    "`{name}` is no whole number from 0: correct it, or write {{{name}:string}}"
+                ));
+            }
+        }
+        Ok(String::from_utf8_lossy(&part).into_owned())
+    }))
 }

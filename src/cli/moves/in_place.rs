@@ -221,7 +221,7 @@ impl<'p> InPlace<'p> {
             unless_stopped(restore.patience.repeat(async || restore.attempt().await)).await;
         if result.is_ok() {
             note(&format!(
-                "`{bucket}` has the data of revision {revision}, with today's access keys, tokens and secrets. If it has an app, its jobs are paused until `kvdb job resume {bucket}{}`. Work queues are not paused, and deliver again what was acknowledged since. Logins that an app stores as keys are valid again",
+                "`{bucket}` has the data of revision {revision}, with today's access keys, tokens and secrets. If it has an app, its jobs are paused until `kvdb job resume {bucket}{}`. Work queues are not paused, and deliver again what was acknowledged since. Consumers of a feed must start over. Logins that an app stores as keys are valid again",
                 self.client.printed_options()
             ));
         } else {

@@ -101,6 +101,7 @@ pub mod apply;
 pub mod command;
 pub mod id;
 pub mod json;
+pub mod key_parts;
 pub mod keyspace;
 pub mod limits;
 mod line_cost;

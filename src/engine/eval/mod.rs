@@ -71,10 +71,12 @@ fn evaluate_as(cx: &mut Context<'_>, overlay: Overlay, is_rehearsal: bool) -> Ev
     txn.is_rehearsal = is_rehearsal;
     let ran = match kind {
         BucketRequest::Run(call, credential) => script::call(cx, txn, call, credential),
-        BucketRequest::Operation(Operation::DeleteBucket, credential) => {
+        BucketRequest::Operation(Operation::DeleteBucket, credential, _) => {
             directory::delete_bucket(cx, txn, credential)
         }
-        BucketRequest::Operation(own, credential) => operation::by_client(cx, txn, own, credential),
+        BucketRequest::Operation(own, credential, _) => {
+            operation::by_client(cx, txn, own, credential)
+        }
         BucketRequest::WithoutRoom(own, credential) => {
             operation::without_room(cx, txn, own, credential)
         }

@@ -78,7 +78,7 @@ pub(super) fn admit(request: &BucketRequest, meta: &BucketMeta, overlay: &Overla
         _ if overlay.is_placing() => Err(Error::Paused("it is being moved or restored")),
         BucketRequest::Place(_) => Ok(()),
         // A restore keeps the policy, so the owner can still be told from others.
-        BucketRequest::Operation(Operation::DeleteBucket, _)
+        BucketRequest::Operation(Operation::DeleteBucket, ..)
             if matches!(meta.placement().state, State::Restoring(..)) =>
         {
             Ok(())

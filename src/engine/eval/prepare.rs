@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use kvdb_core::error::{Error, Missing, Result};
-use kvdb_core::kv::{App, Credential, Grant, Script, Transaction, app, grant};
+use kvdb_core::kv::app::Callers;
+use kvdb_core::kv::{App, Credential, Grant, Script, Transaction, authority, grant};
+use kvdb_core::mutant::{self, Mutant};
 
 use super::diagnostics::failures::Caller;
 use crate::script::{PreparedCall, ScriptCall};
@@ -31,11 +33,25 @@ pub fn prepare<'c>(
         None => {
             let grant = grant(txn, credential)?;
             grant.check_execute(&call.name)?;
-            let (is_owner, is_private) = (grant.owner, app::is_private(txn, &call.name)?);
-            if is_private && !is_owner {
-                return Err(Error::not_found(Missing::Script, call.name.as_str()));
+            let is_owner = grant.owner;
+            match Callers::of(txn, &call.name)? {
+                Callers::Anyone => (grant, is_owner, false),
+                _ if is_owner => (grant, true, true),
+                Callers::Owner => {
+                    return Err(Error::not_found(Missing::Script, call.name.as_str()));
+                }
+                Callers::Tokens(names) => match authority::token_name(txn, credential)? {
+                    Some(name) if names.contains(&name) || mutant::is(Mutant::AnyTokenCalls) => {
+                        (Grant::owner(), false, true)
+                    }
+                    _ => {
+                        return Err(Error::Forbidden(format!(
+                            "only the named tokens that `tokens` lists in app.toml may call `{}`",
+                            call.name
+                        )));
+                    }
+                },
             }
-            (grant, is_owner, is_private)
         }
     };
     let script = find_script(&call, txn)?;

@@ -28,8 +28,8 @@ pub struct Request {
 /// A request for a bucket that may write.
 #[derive(Clone, Debug)]
 pub enum BucketRequest {
-    /// A change without a script.
-    Operation(Operation, Credential),
+    /// A change without a script. Its triggers log under the ID of its request.
+    Operation(Operation, Credential, Option<kvdb_core::kv::TraceContext>),
     /// Such a change by a bulk copy for which the disks have no room. It fails, unless it is the retry of one that was applied.
     WithoutRoom(Operation, Credential),
     /// A script call.
@@ -163,7 +163,7 @@ impl Request {
             BucketRequest::Run(..)
             | BucketRequest::Coordinate(..)
             | BucketRequest::WithoutRoom(..) => true,
-            BucketRequest::Operation(operation, _) => operation.keys().next().is_some(),
+            BucketRequest::Operation(operation, ..) => operation.keys().next().is_some(),
             _ => false,
         }
     }
@@ -171,7 +171,7 @@ impl Request {
     /// Returns true if it may run triggers, but has no script of its own.
     pub fn may_only_trigger(&self) -> bool {
         match &self.kind {
-            BucketRequest::Operation(Operation::DeletePrefix(_), _)
+            BucketRequest::Operation(Operation::DeletePrefix(_), ..)
             | BucketRequest::Maintenance(
                 Maintenance::SweepInTurn { .. } | Maintenance::ResetTime,
             ) => true,

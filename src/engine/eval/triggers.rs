@@ -117,7 +117,7 @@ impl Firing {
 /// Runs all triggers that have changes, and returns true if there was one. After an error, the writes are discarded.
 pub(super) fn fire(cx: &mut Context<'_>, txn: &mut Transaction) -> Result<bool> {
     let (credential, cause) = match &cx.request.kind {
-        BucketRequest::Operation(_, credential) => (Some(credential), None),
+        BucketRequest::Operation(_, credential, cause) => (Some(credential), *cause),
         BucketRequest::Run(call, credential) => {
             (call.request.app.is_none().then_some(credential), call.request.cause)
         }

@@ -33,6 +33,8 @@ pub struct HttpRequest {
     pub body: Bytes,
     /// The parameters and fields that `kvdb.var` cannot hold whole: those whose name is repeated, and files.
     pub fields: Vec<Field>,
+    /// The names in the query that have no `=`.
+    pub flags: Vec<SmolStr>,
     /// Set for a request to an app. Then `path` is relative to the app, and `headers` has `authorization`.
     pub app: Option<AppRequest>,
     /// Its ID and trace. A job has those of the request that created it.
@@ -226,7 +228,7 @@ impl Report {
 
     /// Writes the lines of `kvdb.log` to the node's log. Dry runs show them to the caller instead.
     pub fn write_log(&self, call: &ScriptCall) {
-        for line in &self.log {
+        for line in self.log.iter().filter(|line| !line.starts_with(super::log::REJECTED_INPUT)) {
             tracing::info!(
                 // The name by which `--log` selects these lines.
                 target: "kvdb::script",

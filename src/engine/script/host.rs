@@ -158,6 +158,11 @@ impl Host {
         if self.is_strict_bucket() {
             return Err(raise(lua, message));
         }
+        self.hint(lua, message)
+    }
+
+    /// Logs a warning that is no error in any mode, and has no other effect.
+    pub(super) fn hint(&self, lua: &Lua, message: &str) -> mlua::Result<()> {
         if !self.wants_advice() {
             return Ok(());
         }

@@ -9,6 +9,8 @@ const LINES_MAX: usize = 32;
 pub(super) const LINE_BYTES_MAX: usize = 1024;
 /// Begins each line that has the level `warn`.
 pub const WARNING_PREFIX: &str = "warning: ";
+/// Begins the line about the parameters that `kvdb.input` has rejected. Wrong input is ordinary, so few such lines are kept.
+pub(crate) const REJECTED_INPUT: &str = "`kvdb.input` has rejected a call: ";
 /// Marks the end of a line that was cut.
 const CUT: char = '…';
 

@@ -86,6 +86,7 @@ pub use call::{
 };
 pub use kind::{CallKind, JobContext, Rerun, TriggerContext};
 pub use limits::{Cost, Limits, Watchdog};
+pub(crate) use log::REJECTED_INPUT;
 pub use log::WARNING_PREFIX;
 pub use luau::compile::check;
 pub use observed::{Inputs, Observe, Observed};

@@ -57,6 +57,7 @@ pub(crate) fn script_call(head: &RequestHead, body: Bytes) -> Result<ScriptCall>
     let vars =
         sent.chain([(REMOTE_ADDR.into(), head.origin.remote_addr.to_string().into())]).collect();
     let request = HttpRequest {
+        flags: crate::handlers::script_call::flags(head),
         method: head.method.as_str().into(),
         path: site.path.clone(),
         headers: script_headers(head, Some(&body)),

@@ -45,7 +45,7 @@ pub(crate) async fn create_token(
         Some(bucket) => {
             server.check_ignored(head, &ignored)?;
             let operation = Operation::NameToken(Box::new(token));
-            let request = BucketRequest::Operation(operation, head.credential()?);
+            let request = BucketRequest::Operation(operation, head.credential()?, Some(head.cause));
             server.node.group().execute(bucket, request, None).await
         }
     };

@@ -91,6 +91,12 @@ pub(crate) async fn run_readonly(
     with_age(server, head, outcome, age).map(Some)
 }
 
+/// The first names in the query that have no `=`. `kvdb.input` warns of them.
+pub(crate) fn flags(head: &RequestHead) -> Vec<smol_str::SmolStr> {
+    let pairs = head.raw_query.iter().flat_map(|query| query.split('&'));
+    pairs.filter(|pair| !pair.contains('=')).take(16).map(Into::into).collect()
+}
+
 /// The parts of a request that a script can see.
 pub(crate) fn script_call(
     head: &RequestHead,
@@ -104,6 +110,7 @@ pub(crate) fn script_call(
         headers: script_headers(head, Some(&body)),
         body,
         fields: head.query.beyond_vars(&form, &CREDENTIALS),
+        flags: flags(head),
         app: None,
         cause: Some(head.cause),
     };

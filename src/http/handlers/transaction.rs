@@ -146,7 +146,10 @@ pub(crate) async fn run(
     server.check_ignored(head, &ignored)?;
     let (group, key) = (server.node.group(), read_idempotency_key(head, &body)?);
     let lacks_room = is_bulk(head)? && body.len() as u64 > group.known_room_for_copies();
-    let kind = if lacks_room { BucketRequest::WithoutRoom } else { BucketRequest::Operation };
+    let kind = |operation, credential| match lacks_room {
+        true => BucketRequest::WithoutRoom(operation, credential),
+        false => BucketRequest::Operation(operation, credential, Some(head.cause)),
+    };
     let request = kind(Operation::Batch(steps), head.credential()?);
     let response = from_result(group.execute(head.bucket()?, request, key).await)?;
     Ok(with_ignored(response, &ignored))

@@ -44,7 +44,14 @@ pub(crate) fn may_redirect(server: &ServerState, head: &RequestHead, body: &Requ
 /// script was not read-only yet, and only the leader can find the recorded response.
 pub(crate) fn may_run_anywhere(server: &ServerState, head: &RequestHead) -> Result<bool> {
     let (bucket, name) = (head.bucket()?, head.script()?);
-    Ok(!head.headers.contains_key(const { HeaderName::from_static(IDEMPOTENCY_KEY) })
+    // A client that names a consistency still sends its key, because only the node knows whether the script can write.
+    let is_read = || {
+        head.query.pairs().any(|(name, value)| {
+            name == "consistency" && matches!(&value[..], b"stale" | b"linearizable")
+        })
+    };
+    Ok((!head.headers.contains_key(const { HeaderName::from_static(IDEMPOTENCY_KEY) })
+        || is_read())
         && server.node.group().may_be_readonly(bucket, name)?)
 }
 

@@ -60,6 +60,7 @@ pub(crate) fn bind_to_script(key: IdempotencyKey, request: &HttpRequest) -> Idem
         path: _,
         body: _,
         fields: _,
+        flags: _,
         // Each attempt has its own, and scripts cannot read it.
         cause: _,
         app:

@@ -114,7 +114,7 @@ impl ServerState {
         operation: Operation,
     ) -> CallResult {
         let (bucket, idempotency_key) = (head.bucket()?, read_idempotency_key(head, body)?);
-        let request = BucketRequest::Operation(operation, head.credential()?);
+        let request = BucketRequest::Operation(operation, head.credential()?, Some(head.cause));
         self.node.group().execute(bucket, request, idempotency_key).await
     }
 

@@ -32,7 +32,7 @@ impl Group {
         idempotency_key: Option<IdempotencyKey>,
     ) -> CallResult {
         self.ready().await?;
-        let deletes = matches!(request, BucketRequest::Operation(Operation::DeleteBucket, _));
+        let deletes = matches!(request, BucketRequest::Operation(Operation::DeleteBucket, ..));
         let id = match self.bucket_id(bucket).await {
             Ok(id) => id,
             Err(error) => {

@@ -225,6 +225,10 @@ impl Group {
         if let Err(error) = self.0.state.limit_compactions(is_near.then_some(step), space.free) {
             tracing::debug!(target: LOG, %error, "files are still merged in large steps");
         }
+        // Only the leader, whose reads delay a bucket's writes, spends memory on rows that nobody has read yet.
+        if let Err(error) = self.0.state.keep_cache_warm(self.leads()) {
+            tracing::debug!(target: LOG, %error, "the cache keeps its setting");
+        }
         Ok(space)
     }
 

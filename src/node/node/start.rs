@@ -124,15 +124,15 @@ impl Node {
             listen(&config.peer_listen, routes, tls).await?;
         }
         node.start_tasks(config);
-        if node.group().quarantine().is_none() {
-            tokio::spawn(node.clone().enter());
-            tokio::spawn(node.clone().watch_divergence());
-        }
         Ok(node)
     }
 
     fn start_tasks(&self, config: &Config) {
         use RunOn::{AnyNode, AnyNodeAndElection};
+        if self.group().quarantine().is_none() {
+            tokio::spawn(self.clone().enter());
+            tokio::spawn(self.clone().watch_divergence());
+        }
         self.group().start_tasks();
         self.services().start_tasks(self.group());
         let tasks = self.group().runner(self.clone());

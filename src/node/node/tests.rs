@@ -97,7 +97,7 @@ fn key(name: &str) -> Key {
 }
 
 fn operation(operation: Operation) -> BucketRequest {
-    BucketRequest::Operation(operation, Credential::NONE)
+    BucketRequest::Operation(operation, Credential::NONE, None)
 }
 
 fn set(name: &str, value: &str) -> BucketRequest {

@@ -136,7 +136,7 @@ impl ResponseCache {
 
     fn cache_key(&self, txn: &Transaction, request: &HttpRequest) -> Result<Key> {
         // No `..` here: whoever adds a field must decide whether it separates callers. `kvdb.var` follows from these.
-        let HttpRequest { method, path, headers, body, fields, app, cause: _ } = request;
+        let HttpRequest { flags: _, method, path, headers, body, fields, app, cause: _ } = request;
         let app = app.as_ref().map(
             |AppRequest { base, raw_path, query, bound_to, form_error, route: _ }| {
                 (base, raw_path, query, bound_to, form_error)

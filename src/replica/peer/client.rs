@@ -19,6 +19,7 @@ use super::forward::{
 };
 use super::forward_stream::ForwardStreams;
 use super::identity::version_of;
+use super::link::{Link, Tcp};
 use super::member::MemberInfo;
 use super::wire_error::WireError;
 use crate::tls;
@@ -106,13 +107,13 @@ impl PeerClient {
     pub async fn version_of_member(&self, member: &MemberInfo) -> Result<u32> {
         let MemberInfo { id, peer, .. } = member;
         let request = self.connector.post(&self.calls, *id, &peer.instance, HELLO).await?;
-        request_version(&self.connector, request, &peer.peer_addr).await
+        request_version(request, &peer.peer_addr).await
     }
 
     /// Asks the node that listens at an address for its version.
     pub async fn version_at(&self, address: &str) -> Result<u32> {
         let request = self.connector.introduce(&self.introductions, address, HELLO).await?;
-        request_version(&self.connector, request, address).await
+        request_version(request, address).await
     }
 
     /// Sends a client's whole request to the leader, once. [`Error::NoLeader`] means that the leader did not
@@ -176,15 +177,18 @@ async fn call<Q: Serialize, A: DeserializeOwned>(
 }
 
 /// Sends a node at an address a request to [`HELLO`], and returns its version.
-pub(crate) async fn request_version(
-    connector: &Connector,
+pub async fn request_version(request: RequestBuilder, address: &str) -> Result<u32> {
+    version_over(&Tcp, request, address).await
+}
+
+pub(crate) async fn version_over(
+    link: &dyn Link,
     request: RequestBuilder,
     address: &str,
 ) -> Result<u32> {
     // The introduction itself belongs to `node`.
     let request = request.timeout(CALL_TIMEOUT).body(encoding::encode(&())?);
-    let response =
-        connector.link.send(request).await.map_err(|error| unreachable(address, &*error))?;
+    let response = link.send(request).await.map_err(|error| unreachable(address, &*error))?;
     match response.status() {
         status if status.is_success() => Ok(version_of(response.headers())),
         status => Err(Error::NoLeader(format!("{address} returned {status}"))),

@@ -26,8 +26,8 @@ mod member;
 mod wire_error;
 
 pub use addresses::Addresses;
-pub(crate) use client::request_version;
-pub use client::{HELLO, PeerClient};
+pub(crate) use client::version_over;
+pub use client::{HELLO, PeerClient, request_version};
 pub use connector::{CONNECT_TIMEOUT, Connector};
 pub use forward::{ForwardTarget, Forwarded, serve_forwarded};
 pub use forward_stream::{FORWARD_STREAM, serve_stream};

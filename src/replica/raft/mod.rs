@@ -78,7 +78,8 @@ mod replication;
 mod round_trips;
 mod scrub_markers;
 mod shared_query;
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod simulation;
 mod state_machine;
 mod status;

@@ -14,7 +14,7 @@ use super::kept_tables::is_table;
 use super::state::State;
 
 /// Returns true if a file is missing or differs. Any other error proves nothing.
-pub fn is_lost(path: &Path, differs: impl FnOnce(Metadata) -> bool) -> bool {
+pub(crate) fn is_lost(path: &Path, differs: impl FnOnce(Metadata) -> bool) -> bool {
     match fs::metadata(path) {
         Ok(found) => differs(found),
         Err(error) => matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory),

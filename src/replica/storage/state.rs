@@ -18,6 +18,8 @@ use super::view::{Latest, SnapshotView};
 
 /// The filter of idempotency records takes at most `1 / FILTER_SHARE` of the state's memory, in addition to it.
 const FILTER_SHARE: u64 = 8;
+/// Table files fit the cache if it has this many times their size. Their blocks are not compressed there.
+const EXPANSION: u64 = 4;
 
 /// The work of scans on deleted rows.
 #[derive(Clone, Copy, Debug)]
@@ -76,10 +78,29 @@ impl State {
 
     /// Moves all rows to the disk, and makes the next reads treat that as slow. Only tests call this.
     pub fn make_cold(&self) -> Result<()> {
+        self.keep_cache_warm(false)?;
         self.flush()?;
         self.db().row_cache.clear();
         self.db().read_time.note(std::time::Duration::from_secs(1 << 20));
         Ok(())
+    }
+
+    /// Has flushes and compactions put their blocks into the cache, for as long as all data fits. Otherwise only reads fill it.
+    pub fn keep_cache_warm(&self, is_wanted: bool) -> Result<()> {
+        let db = self.db();
+        let bytes = db
+            .rocks()
+            .property_int_value(rocksdb::properties::LIVE_SST_FILES_SIZE)
+            .map_err(storage_error)?;
+        let fills = is_wanted && bytes < Some(self.tuning.memory_bytes as u64 / EXPANSION);
+        if db.fills_cache.swap(fills, Ordering::Relaxed) == fills {
+            return Ok(());
+        }
+        let option = format!(
+            "{{prepopulate_block_cache={}}}",
+            if fills { "kFlushAndCompaction" } else { "kDisable" }
+        );
+        db.rocks().set_options(&[("block_based_table_factory", &option)]).map_err(storage_error)
     }
 
     /// An empty batch of changes.
@@ -457,5 +478,24 @@ mod tests {
         }
         let opened = State::open(&dir, Tuning::default());
         assert!(matches!(opened, Err(Error::Corrupt { what: "state", .. })));
+    }
+
+    #[test]
+    fn rows_stay_in_memory_after_a_flush_and_a_compaction_only_if_that_is_wanted() {
+        for is_wanted in [false, true] {
+            let dir = tempfile::tempdir().unwrap();
+            let state =
+                State::open(&DataDir::open(dir.path()).unwrap(), Tuning::default()).unwrap();
+            state.keep_cache_warm(is_wanted).unwrap();
+            let mut batch = state.batch();
+            batch.put(b"key".to_vec(), "value".into());
+            batch.commit().unwrap();
+            let mut in_memory = rocksdb::ReadOptions::default();
+            in_memory.set_read_tier(rocksdb::ReadTier::BlockCache);
+            for step in [|own: &State| own.flush().unwrap(), State::rewrite] {
+                step(&state);
+                assert_eq!(state.db().rocks().get_opt("key", &in_memory).is_ok(), is_wanted);
+            }
+        }
     }
 }

@@ -12,13 +12,23 @@ use crate::error::{ClientError, Result};
 use crate::paths;
 use crate::transport::{Request, Response, text};
 
-/// Options of a read of one key.
+/// Options of a read of one key, or of a read-only script.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReadOptions {
     /// Ask only the node, not the leader.
     pub stale: bool,
     /// Wait until the node has this revision of the bucket.
     pub min_revision: u64,
+}
+
+impl ReadOptions {
+    pub(crate) fn query(self) -> String {
+        let consistency = if self.stale { "stale" } else { "linearizable" };
+        match self.min_revision {
+            0 => format!("?consistency={consistency}"),
+            revision => format!("?consistency={consistency}&min_revision={revision}"),
+        }
+    }
 }
 
 /// Options of a write of one key.
@@ -101,11 +111,7 @@ impl Bucket {
         options: &ReadOptions,
     ) -> Result<Option<Value>> {
         let mut request = self.key_request(Method::GET, key.as_ref())?;
-        let consistency = if options.stale { "stale" } else { "linearizable" };
-        request.path_and_query += &format!("?consistency={consistency}");
-        if options.min_revision > 0 {
-            request.path_and_query += &format!("&min_revision={}", options.min_revision);
-        }
+        request.path_and_query += &options.query();
         match self.transport.call(request).await {
             Err(error) if error.code() == Some(ErrorCode::KeyNotFound) => Ok(None),
             result => result.map(|response| Some(Value::from(response))),

@@ -15,9 +15,23 @@ const RESERVED: [&str; 4] = ["key", "access_token", "rollback", "format"];
 
 impl Bucket {
     /// Runs a script with arguments. Any status that the script chooses is a response, and not an error.
-    /// [`Response::check`] turns a refusal into one.
+    /// [`Response::check`] turns a refusal into one. Pass a list or an object as JSON text.
     pub async fn run(&self, script: &str, args: &[(&str, &str)]) -> Result<Response> {
-        let request = Request { body: pairs(args).into(), ..self.script_request(script, "")? };
+        self.post_form(self.script_request(script, "")?, args).await
+    }
+
+    /// Like [`Bucket::run`], but a read-only script runs on the node that is asked. Any other ignores the options.
+    pub async fn run_with_options(
+        &self,
+        script: &str,
+        args: &[(&str, &str)],
+        options: crate::keys::ReadOptions,
+    ) -> Result<Response> {
+        self.post_form(self.script_request(script, &options.query())?, args).await
+    }
+
+    async fn post_form(&self, request: Request, args: &[(&str, &str)]) -> Result<Response> {
+        let request = Request { body: pairs(args).into(), ..request };
         let request = request.header(CONTENT_TYPE, "application/x-www-form-urlencoded")?;
         self.transport.call_script(&request, true).await
     }

@@ -60,6 +60,14 @@ pub fn caller_name(txn: &mut Transaction, credential: &Credential) -> Result<Str
     Ok(name.unwrap_or_else(|| if credential.is_none() { "stranger" } else { "key" }.to_owned()))
 }
 
+/// The name of a valid named token. No other credential has one.
+pub fn token_name(txn: &mut Transaction, credential: &Credential) -> Result<Option<String>> {
+    Ok(match txn.uncounted(|txn| token::of(txn, credential))?.and_then(|(_, token)| token.holder) {
+        Some(token::Holder::Named { name, .. }) => Some(name),
+        _ => None,
+    })
+}
+
 /// The name of a transaction's bucket, for logs.
 pub fn bucket_name(txn: &Transaction) -> Option<String> {
     Some(store::meta(&*txn.view, txn.bucket()).ok()??.name.into())

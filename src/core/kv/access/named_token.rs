@@ -39,7 +39,7 @@ impl NamedToken {
                 "named tokens need a bucket with a secret key: create one with `kvdb bucket create --private`".to_owned(),
             ));
         }
-        self.check_name()?;
+        check_name(&self.name)?;
         // Tokens are revoked by ID or by name, so a repeated revocation would hit this one too.
         if token::find(txn, &self.name)?.is_some() {
             return Err(Error::invalid("the name is the ID of another token: choose another"));
@@ -50,18 +50,6 @@ impl NamedToken {
         let id = token::id(txn.bucket(), txn.revision(), seed, 0);
         token::insert(txn, &id, &token)?;
         Ok(Response::text(id))
-    }
-
-    fn check_name(&self) -> Result<()> {
-        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-@".contains(&byte);
-        if (1..=TOKEN_NAME_BYTES_MAX).contains(&self.name.len())
-            && self.name.bytes().all(is_allowed)
-        {
-            return Ok(());
-        }
-        Err(Error::invalid(format!(
-            "a token's name is 1 to {TOKEN_NAME_BYTES_MAX} letters, digits and `._-@`, such as `ci` or `kim@example.com`"
-        )))
     }
 
     fn rights(&self, is_of_cluster: bool) -> Result<(Vec<Role>, TokenRequest)> {
@@ -94,4 +82,14 @@ impl NamedToken {
         let prefix = self.prefix.clone().into();
         Ok((roles, TokenRequest { prefix, permissions, execute, ttl: self.ttl }))
     }
+}
+
+pub(in crate::kv) fn check_name(name: &str) -> Result<()> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-@".contains(&byte);
+    if (1..=TOKEN_NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_allowed) {
+        return Ok(());
+    }
+    Err(Error::invalid(format!(
+        "a token's name is 1 to {TOKEN_NAME_BYTES_MAX} letters, digits and `._-@`, such as `ci` or `kim@example.com`"
+    )))
 }

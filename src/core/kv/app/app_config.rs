@@ -1,6 +1,6 @@
 //! The settings of an app: `app.toml`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::cache_rules::CacheRules;
 use super::web::{self, HeaderRules};
 use crate::error::{Error, Result};
+use crate::kv::access::named_token;
 use crate::kv::index::{Definition, IndexName};
 use crate::kv::jobs::{DeclaredJob, Endpoint, EndpointConfig};
 use crate::kv::limits::{DECLARED_MAX, INDEXES_MAX};
@@ -17,6 +18,7 @@ use crate::kv::triggers::{self, Triggers};
 /// Maximum entries of a list, and maximum bytes of each: every request decodes them.
 const ENTRIES_MAX: usize = 100;
 const ENTRY_BYTES_MAX: usize = 256;
+const TOKEN_NAMES_MAX: usize = 32;
 
 /// The settings of an app, as in `app.toml`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -70,13 +72,16 @@ pub struct AppConfig {
 }
 
 /// The mode of a public script.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Callable {
     /// The permissions that it runs with.
     pub run_as: RunAs,
     /// True if it cannot write.
     pub readonly: bool,
+    /// If set, only the owner and the tokens with these names may call it, and it runs with the owner's permissions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tokens: Option<BTreeSet<String>>,
 }
 
 /// The permissions of a public script.
@@ -90,15 +95,19 @@ pub enum RunAs {
     Owner,
 }
 
-impl From<Callable> for ScriptMode {
-    fn from(Callable { run_as, readonly }: Callable) -> Self {
+impl From<&Callable> for ScriptMode {
+    fn from(&Callable { run_as, readonly, .. }: &Callable) -> Self {
         ScriptMode { readonly, as_owner: run_as == RunAs::Owner }
     }
 }
 
 impl From<ScriptMode> for Callable {
     fn from(ScriptMode { readonly, as_owner }: ScriptMode) -> Self {
-        Callable { run_as: if as_owner { RunAs::Owner } else { RunAs::Caller }, readonly }
+        Callable {
+            run_as: if as_owner { RunAs::Owner } else { RunAs::Caller },
+            readonly,
+            tokens: None,
+        }
     }
 }
 
@@ -157,12 +166,26 @@ impl AppConfig {
             }
         }
         web::check_headers(&self.headers)?;
+        self.check_tokens()?;
         self.check_cache()?;
         self.check_indexes()?;
         triggers::check(&self.triggers, |script| {
             self.main.as_ref() != Some(script) && !self.callable.contains_key(script)
         })?;
         self.check_jobs()
+    }
+
+    fn check_tokens(&self) -> Result<()> {
+        self.callable.iter().try_for_each(|(script, callable)| {
+            let checked = match &callable.tokens {
+                Some(_) if callable.run_as == RunAs::Owner => {
+                    Err(Error::invalid("remove `run_as`: `tokens` gives the owner's permissions, and without the list, `run_as` would give them to everyone"))
+                }
+                Some(names) if names.len() > TOKEN_NAMES_MAX => Err(Error::invalid(format!("`tokens` has at most {TOKEN_NAMES_MAX} names"))),
+                names => names.iter().flatten().try_for_each(|name| named_token::check_name(name)),
+            };
+            checked.map_err(|error| Error::invalid(format!("app.toml: `callable.{}`: {error}", script.escape_debug())))
+        })
     }
 
     fn check_cache(&self) -> Result<()> {

@@ -14,6 +14,7 @@ pub(super) mod strict;
 pub mod web;
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
@@ -99,11 +100,46 @@ pub fn normalize_path(path: &str) -> Cow<'_, str> {
     normal.into()
 }
 
-/// Returns true if only the owner may call a script directly.
-pub fn is_private(txn: &mut Transaction, name: &ScriptName) -> Result<bool> {
-    // A bucket without a secret key has no app, which saves its calls a read.
-    Ok(txn.policy()?.secret_key.is_some()
-        && txn.row(&Row::named(Table::Private, name.as_str()))?.is_some())
+/// The layout of a list of token names. It is the value of a private script's row, so code that does not know it rejects the call.
+const TOKEN_NAMES: u8 = 8;
+
+/// Those who may call a script directly.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Callers {
+    /// Everyone who may execute scripts.
+    Anyone,
+    /// The script is private.
+    Owner,
+    /// The owner, and the named tokens with these names.
+    Tokens(BTreeSet<String>),
+}
+
+impl Callers {
+    /// Reads those of a script.
+    pub fn of(txn: &mut Transaction, name: &ScriptName) -> Result<Self> {
+        // A bucket without a secret key has no app, which saves its calls a read.
+        if txn.policy()?.secret_key.is_none() {
+            return Ok(Callers::Anyone);
+        }
+        match txn.row(&Row::named(Table::Private, name.as_str()))? {
+            None => Ok(Callers::Anyone),
+            Some(row) if row.is_empty() => Ok(Callers::Owner),
+            Some(row) => encoding::decode_as("token names", TOKEN_NAMES, &row).map(Callers::Tokens),
+        }
+    }
+
+    fn write(&self, txn: &mut Transaction, name: &ScriptName) -> Result<()> {
+        let value = match self {
+            _ if Callers::of(txn, name)? == *self => return Ok(()),
+            Callers::Anyone => None,
+            Callers::Owner => Some(Vec::new()),
+            Callers::Tokens(names) => {
+                version::require(version::SCRIPT_TOKENS, txn.cluster_version()?)?;
+                Some(encoding::encode_as(TOKEN_NAMES, names)?)
+            }
+        };
+        txn.put_row(Row::named(Table::Private, name.as_str()), value.map(Into::into))
+    }
 }
 
 /// Fails if a script handles the app's requests.

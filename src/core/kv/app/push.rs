@@ -8,14 +8,14 @@ use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::app_config::AppConfig;
+use super::app_config::{AppConfig, Callable};
 use super::file::{File, FilePath};
 use super::strict;
 use super::web::Web;
 use super::{cache_rules, retired};
 use crate::encoding;
 use crate::error::{Error, Result};
-use crate::kv::app::{self, App};
+use crate::kv::app::{self, App, Callers};
 use crate::kv::calls::script_versions;
 use crate::kv::index;
 use crate::kv::jobs::{self, Endpoint};
@@ -120,9 +120,16 @@ pub fn describe(txn: &mut Transaction) -> Result<Option<AppInfo>> {
     for name in names {
         let Some(script) = txn.script(&name)? else { continue };
         scripts.insert(name.to_string(), ScriptHash { sha256: hex::encode(script.sha256) });
-        if !app::is_private(txn, &name)? {
-            callable.insert(name.to_string(), script.mode.into());
-        }
+        let mode = match Callers::of(txn, &name)? {
+            Callers::Owner => continue,
+            Callers::Anyone => script.mode.into(),
+            Callers::Tokens(names) => Callable {
+                readonly: script.mode.readonly,
+                tokens: Some(names),
+                ..Callable::default()
+            },
+        };
+        callable.insert(name.to_string(), mode);
     }
     let main = main.map(|name| name.to_string());
     let (jobs, endpoints) = (jobs::declared(txn)?, Endpoint::all(txn)?);
@@ -242,15 +249,19 @@ impl Push {
 
     fn write_scripts(&self, txn: &mut Transaction, old: &Manifest) -> Result<()> {
         for name in old.scripts.iter().filter(|name| !self.scripts.contains_key(name)) {
-            set_private(txn, name, false)?;
+            Callers::Anyone.write(txn, name)?;
             if txn.script(name)?.is_some() {
                 script_versions::delete(txn, name)?;
             }
         }
         for (name, content) in &self.scripts {
-            let callable = self.config.callable.get(name.as_str()).copied();
+            let callable = self.config.callable.get(name.as_str());
             let mode = callable.map(ScriptMode::from).unwrap_or_default();
-            set_private(txn, name, callable.is_none())?;
+            callable
+                .map_or(Callers::Owner, |own| {
+                    own.tokens.clone().map_or(Callers::Anyone, Callers::Tokens)
+                })
+                .write(txn, name)?;
             let stored = txn.script(name)?.filter(|stored| stored.sha256 == content.sha256);
             if stored.as_ref().is_none_or(|stored| stored.mode != mode) {
                 let source = content.data.as_ref().or(stored.as_ref().map(|stored| &stored.source));
@@ -282,14 +293,6 @@ impl Push {
         }
         Ok(())
     }
-}
-
-fn set_private(txn: &mut Transaction, name: &ScriptName, is_private: bool) -> Result<()> {
-    let row = Row::named(Table::Private, name.as_str());
-    if txn.row(&row)?.is_some() == is_private {
-        return Ok(());
-    }
-    txn.put_row(row, is_private.then(Bytes::new))
 }
 
 fn not_stored(kind: &str, name: &str) -> Error {

@@ -29,7 +29,7 @@ const TOO_LATE: &str = "the first attempt was more than 23 hours ago, so the rec
 pub fn check_script(txn: &mut Transaction, name: &ScriptName) -> Result<()> {
     let problem = if txn.script(name)?.is_none() {
         "does not exist: write its path below scripts/, without the extension"
-    } else if !app::is_private(txn, name)? {
+    } else if app::Callers::of(txn, name)? != app::Callers::Owner {
         "is not private: push it, and do not list it under [callable]"
     } else if App::read(txn)?.is_some_and(|app| app.main.as_ref() == Some(name)) {
         "is the app's `main`: share code through a module"

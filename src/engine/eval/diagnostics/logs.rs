@@ -121,6 +121,8 @@ struct Ring {
     bytes: usize,
     end: LogPosition,
     written: u64,
+    /// The time of each script's line about rejected input, for a minute.
+    rejected: std::collections::BTreeMap<String, u64>,
 }
 
 impl Logs {
@@ -129,6 +131,13 @@ impl Logs {
         inner.ticks = (inner.ticks + 1).max(wall_ms() * 1000);
         let end = LogPosition { epoch: inner.ticks, next: 0 };
         let ring = inner.rings.entry(bucket).or_insert_with(|| Ring { end, ..Ring::default() });
+        if entry.message.starts_with(crate::script::REJECTED_INPUT) {
+            ring.rejected.retain(|_, time| time.abs_diff(entry.time) < 60_000);
+            if ring.rejected.contains_key(&entry.script) {
+                return;
+            }
+            ring.rejected.insert(entry.script.clone(), entry.time);
+        }
         inner.bytes -= ring.bytes;
         ring.bytes += entry.bytes();
         ring.entries.push_back(entry);

@@ -52,7 +52,7 @@ fn create_index(leader: &mut Leader, _: &str) {
 }
 
 fn propose(leader: &mut Leader, operation: Operation) -> String {
-    response(leader, BucketRequest::Operation(operation, Credential::new("s")))
+    response(leader, BucketRequest::Operation(operation, Credential::new("s"), None))
 }
 
 fn response(leader: &mut Leader, kind: BucketRequest) -> String {

@@ -140,7 +140,7 @@ impl Runner {
                     cluster: CLUSTER.to_owned(),
                 }))
             }
-            _ => BucketRequest::Operation(operation(verb, args)?, credential),
+            _ => BucketRequest::Operation(operation(verb, args)?, credential, None),
         })
     }
 
@@ -249,6 +249,7 @@ fn show_effect(effect: &Effect) -> String {
     let (verb, writes) = match effect {
         Effect::Write(writes) => ("write", writes),
         Effect::Sweep(writes) => ("sweep", writes),
+        Effect::ResetTime(writes) => ("reset time", writes),
         Effect::CreateBucket { directory, .. } => ("create bucket", directory),
         Effect::DeleteBucket { directory } => ("delete bucket", directory),
         Effect::Place(placing) => ("place", &placing.writes),

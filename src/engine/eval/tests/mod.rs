@@ -20,6 +20,8 @@ mod coordination;
 mod golden;
 mod queue_failures;
 mod reruns;
+mod script_tokens;
+mod time_reset;
 mod triggers;
 
 use std::cell::Cell;
@@ -197,7 +199,7 @@ impl Leader {
     }
 
     fn operate(&mut self, operation: Operation) {
-        self.commit(BucketRequest::Operation(operation, Credential::new("s")));
+        self.commit(BucketRequest::Operation(operation, Credential::new("s"), None));
     }
 
     fn read(&self) -> Transaction {

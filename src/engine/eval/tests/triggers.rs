@@ -21,7 +21,7 @@ const FEED: &str = "for c in kvdb.changes() do
     if verdict == 'reject' then kvdb.abort(404, 'no') end
     assert(verdict ~= 'fail', 'boom')";
 
-fn with_app(config: &str, scripts: &[(&str, &str)]) -> Leader {
+pub(super) fn with_app(config: &str, scripts: &[(&str, &str)]) -> Leader {
     let mut leader = Leader::new();
     leader.commit(BucketRequest::Maintenance(Maintenance::RaiseVersion(
         kvdb_core::version::TRIGGERS,
@@ -30,7 +30,7 @@ fn with_app(config: &str, scripts: &[(&str, &str)]) -> Leader {
     leader
 }
 
-fn push(config: &str, scripts: &[(&str, &str)]) -> Operation {
+pub(super) fn push(config: &str, scripts: &[(&str, &str)]) -> Operation {
     let content = |source: &str| kv::push::Content {
         sha256: Sha256::digest(source).into(),
         data: Some(source.to_owned()),
@@ -68,7 +68,7 @@ fn value_of(row: &[u8]) -> String {
 }
 
 fn owner(operation: Operation) -> BucketRequest {
-    BucketRequest::Operation(operation, Credential::new("s"))
+    BucketRequest::Operation(operation, Credential::new("s"), None)
 }
 
 impl Leader {
@@ -130,15 +130,15 @@ impl Leader {
 fn writer_of(kind: &BucketRequest) -> Option<&'static str> {
     use {BucketRequest as B, Maintenance as M, Operation as O};
     Some(match kind {
-        B::Operation(O::Set { .. }, _) => "set",
-        B::Operation(O::Increment { .. }, _) => "increment",
-        B::Operation(O::Delete { .. }, _) => "delete",
-        B::Operation(O::Batch(_), _) => "txn",
-        B::Operation(O::DeletePrefix(_), _) => "prefix",
+        B::Operation(O::Set { .. }, ..) => "set",
+        B::Operation(O::Increment { .. }, ..) => "increment",
+        B::Operation(O::Delete { .. }, ..) => "delete",
+        B::Operation(O::Batch(_), ..) => "txn",
+        B::Operation(O::DeletePrefix(_), ..) => "prefix",
         B::Run(..) => "script",
         B::Step(_) => "job",
         B::MigrateKey(..) => "migration",
-        B::Maintenance(M::Sweep { .. } | M::SweepInTurn { .. }) => "sweep",
+        B::Maintenance(M::Sweep { .. } | M::SweepInTurn { .. } | M::ResetTime) => "sweep",
         // Covered names get 400, and a copy fires nothing.
         B::Coordinate(..) | B::Place(_) => return None,
         B::Operation(
@@ -156,7 +156,7 @@ fn writer_of(kind: &BucketRequest) -> Option<&'static str> {
             | O::RevokeToken { .. }
             | O::ChangePolicy(_)
             | O::DeleteBucket,
-            _,
+            ..,
         )
         | B::WithoutRoom(..)
         | B::ReplaceSecretKey(_)
@@ -188,7 +188,7 @@ const WRITERS: [(&str, &str); 9] = [
 fn request_of(writer: &str, leader: &mut Leader) -> BucketRequest {
     let (run, condition) = (leader.upload("two", "kvdb.set('c:1', 2)"), Condition::Any);
     match writer {
-        "set" => BucketRequest::Operation(set("c:1", "2"), Credential::new("w")),
+        "set" => BucketRequest::Operation(set("c:1", "2"), Credential::new("w"), None),
         "increment" => owner(Operation::Increment {
             key: key("c:1"),
             by: Number::parse(b"1").unwrap(),

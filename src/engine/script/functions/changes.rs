@@ -49,7 +49,14 @@ fn next(host: &Host, lua: &Lua, position: Table) -> mlua::Result<Results> {
             ("event", Some(event.name().as_bytes())),
             ("old", old.as_deref()),
             ("new", new.as_deref()),
-            ("caller", context.caller.as_ref().map(String::as_bytes)),
+            (
+                "caller",
+                context
+                    .caller
+                    .as_ref()
+                    .filter(|_| *event != triggers::Event::Expire)
+                    .map(String::as_bytes),
+            ),
         ];
         texts.into_iter().for_each(|(name, text)| {
             text.into_iter().for_each(|text| stack.set_text(table, name, text))

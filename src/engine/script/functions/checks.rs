@@ -16,9 +16,9 @@ use crate::script::{hints, numbers, value};
 const BY_ARGUMENTS: [&str; 4] = [
     "changes commit live now strict uuid",
     "access_token base64.decode base64.encode base64.encode_url cancel duplicate exit files fold hex.decode hex.encode html.escape \
-     index json.array json.decode json.encode json.or_nil password.hash secret secret_reference serve sha256 url.decode url.encode \
+     index json.array json.decode json.encode json.or_nil key_parts password.hash secret secret_reference serve sha256 url.decode url.encode \
      values watch",
-    "abort compare delete equal expire fetch get input json.get jwt.sign jwt.verify list password.verify presign redirect respond",
+    "abort compare delete equal expire fetch get input json.get json.list jwt.sign jwt.verify list password.verify presign redirect respond",
     "cookie ed25519.verify hmac incr json.set schedule send set",
 ];
 

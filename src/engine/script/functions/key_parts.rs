@@ -2,20 +2,18 @@
 
 use std::rc::Rc;
 
+use kvdb_core::kv::key_parts::{is_integer, push_digits, push_text};
 use kvdb_core::kv::limits::KEY_BYTES_MAX;
-use mlua::{Lua, Table, Value};
+use mlua::{Lua, LuaString, MultiValue, Table, Value};
 
-use crate::script::arguments::wrong_type;
+use crate::script::arguments::{lua_string, wrong_type};
 use crate::script::host::Host;
 use crate::script::luau::binding::pure_function;
 use crate::script::luau::raw::{Argument, Arguments, Results, results};
 use crate::script::luau::stack::raise;
 use crate::script::{numbers, value};
 
-/// The digits of the largest int64.
-const DIGITS: usize = 19;
-
-/// Adds `kvdb.key`.
+/// Adds `kvdb.key` and `kvdb.key_parts`.
 pub(super) fn register(
     lua: &Lua,
     host: &Rc<Host>,
@@ -36,6 +34,7 @@ pub(super) fn register(
         }
         join(lua, &parts)
     };
+    kvdb.raw_set("key_parts", pure_function(lua, host, split)?)?;
     kvdb.raw_set("key", pure_function(lua, host, key)?)
 }
 
@@ -74,26 +73,20 @@ fn join(lua: &Lua, parts: &[Argument]) -> mlua::Result<Results> {
     })
 }
 
-/// Padding with `format!` would take most of the function's time.
-fn push_digits(key: &mut Vec<u8>, mut int: u64) {
-    let mut digits = [b'0'; DIGITS];
-    for digit in digits.iter_mut().rev() {
-        *digit += (int % 10) as u8;
-        int /= 10;
-        if int == 0 {
-            break;
+/// `kvdb.key_parts(key)`: the inverse of `kvdb.key`.
+fn split(host: &Host, lua: &Lua, key: Value) -> mlua::Result<MultiValue> {
+    let text = key.as_string().map(LuaString::as_bytes).filter(|text| text.len() <= KEY_BYTES_MAX);
+    let text = text.ok_or_else(|| wrong_type(lua, "key_parts", 1, "key", &key))?;
+    let decode = |part: &[u8]| {
+        host.budget.charge(1)?;
+        match str::from_utf8(part)
+            .ok()
+            .filter(|_| is_integer(part))
+            .and_then(|digits| digits.parse().ok())
+        {
+            Some(int) => numbers::integer(lua, int),
+            None => lua_string(lua, Vec::from_iter(percent_encoding::percent_decode(part))),
         }
-    }
-    key.extend_from_slice(&digits);
-}
-
-fn push_text(key: &mut Vec<u8>, text: &[u8]) {
-    let looks_like_integer = text.len() == DIGITS && text.iter().all(u8::is_ascii_digit);
-    for (index, &byte) in text.iter().take(KEY_BYTES_MAX + 1).enumerate() {
-        if matches!(byte, b'%' | b':') || (looks_like_integer && index == 0) {
-            key.extend_from_slice(format!("%{byte:02X}").as_bytes());
-        } else {
-            key.push(byte);
-        }
-    }
+    };
+    text.split(|byte| *byte == b':').map(decode).collect()
 }

@@ -1,4 +1,4 @@
-//! `kvdb.list`.
+//! `kvdb.list` and `kvdb.json.list`.
 
 use std::rc::Rc;
 
@@ -9,10 +9,12 @@ use kvdb_core::kv::{ListRange, Permission, Record};
 use mlua::{Lua, MultiValue, Table, Value};
 
 use super::continuation::Continuation;
+use super::json::{self, PAGE_MARK};
 use crate::script::arguments::{self, Options, lua_string, value_or_message};
 use crate::script::host::Host;
 use crate::script::luau::binding::function;
 use crate::script::luau::raw::{FIRST, with_stack};
+use crate::script::luau::stack::raise;
 use crate::script::session::Session;
 use crate::script::value;
 
@@ -31,13 +33,18 @@ struct Listing {
     values: bool,
 }
 
-/// Adds the function to `kvdb`.
+/// Adds the functions to `kvdb` and `kvdb.json`.
 pub(super) fn register(
     lua: &Lua,
     host: &Rc<Host>,
-    kvdb: &Table,
+    (kvdb, json): (&Table, &Table),
     array_mt: &Table,
 ) -> mlua::Result<()> {
+    let (more, mark) = (Continuation::new(lua, host, "more")?, array_mt.clone());
+    json.raw_set(
+        "list",
+        function(lua, host, move |host, lua, args| records(host, lua, &more, &mark, args))?,
+    )?;
     let (more, array_mt) = (Continuation::new(lua, host, "more")?, array_mt.clone());
     kvdb.raw_set(
         "list",
@@ -57,14 +64,15 @@ fn list(
         Value::Nil => Bytes::new(),
         prefix => arguments::string(lua, "list", 1, prefix)?,
     };
-    let mut listing = list_options(lua, prefix.clone(), &options)?;
+    let mut listing = list_options(lua, "list", prefix.clone(), &options)?;
     let allowed = list_prefix(&*host.session()?, prefix, listing.values);
     match host.read_or_message(lua, "list", allowed)? {
         Ok(prefix) => listing.range.prefix = prefix,
         Err(error) => return value_or_message(lua, Err(error)),
     }
     let (found, has_limit) = (lua.create_table()?, listing.limit.is_some());
-    if let Some(last) = collect(host, lua, listing, &found)? {
+    let has_values = listing.values;
+    if let Some(last) = collect(host, listing, |rows| append(lua, &found, rows, has_values))? {
         // `more` is the last key. It is no field of the list itself, which stays an array, nor a further result, which
         // would be an argument too many in `unpack(kvdb.list(…))`.
         let fields = lua.create_table()?;
@@ -80,6 +88,46 @@ fn list(
     value_or_message(lua, Ok(Value::Table(found)))
 }
 
+/// `kvdb.json.list(prefix, options)`. The result has `keys`, as the page of an index has, and `more`.
+fn records(
+    host: &Host,
+    lua: &Lua,
+    more: &Continuation,
+    array_mt: &Table,
+    (prefix, options): (Value, Value),
+) -> mlua::Result<Table> {
+    let prefix = arguments::string(lua, "json.list", 1, &prefix)?;
+    let allowed = list_prefix(&*host.session()?, prefix, true);
+    let listing =
+        list_options(lua, "json.list", host.or_raise(lua, "json.list", allowed)?, &options)?;
+    let (found, keys, has_limit) =
+        (lua.create_table()?, lua.create_table()?, listing.limit.is_some());
+    let last = collect(host, listing, |rows| {
+        append(lua, &keys, rows, false)?;
+        rows.iter().try_for_each(|(_, record)| {
+            let wrong = |why| {
+                raise(
+                    lua,
+                    &format!("`kvdb.json.list`: value {} is not JSON: {why}", found.raw_len() + 1),
+                )
+            };
+            found.raw_push(json::from_text(host, lua, array_mt, &record.value)?.map_err(wrong)?)
+        })
+    })?;
+    keys.set_metatable(Some(array_mt.clone()))?;
+    let fields = lua.create_table_from([("keys", keys)])?;
+    match last {
+        Some(last) if has_limit => fields.raw_set("more", lua_string(lua, last)?)?,
+        Some(last) => more.watch(host, lua, &fields, last)?,
+        None => {}
+    }
+    let metatable = lua.create_table_from([
+        ("__index", Value::Table(fields)),
+        (PAGE_MARK, Value::Boolean(true)),
+    ])?;
+    found.set_metatable(Some(metatable)).map(|()| found)
+}
+
 /// Checks the permissions, and narrows the prefix to the keys that the script may list.
 fn list_prefix(session: &Session, prefix: Bytes, values: bool) -> Result<Bytes> {
     let prefix = session.scope.list_prefix(prefix)?;
@@ -89,12 +137,20 @@ fn list_prefix(session: &Session, prefix: Bytes, values: bool) -> Result<Bytes> 
     Ok(prefix)
 }
 
-fn list_options(lua: &Lua, prefix: Bytes, options: &Value) -> mlua::Result<Listing> {
+fn list_options(
+    lua: &Lua,
+    function: &'static str,
+    prefix: Bytes,
+    options: &Value,
+) -> mlua::Result<Listing> {
     let mut range = ListRange { prefix, ..ListRange::default() };
     let (mut limit, mut values, mut after) = (None, false, None);
     let mut skip = 0;
-    let names = &["limit", "after", "reverse", "values", "start", "stop", "skip"];
-    Options { lua, function: "list", names }.for_each(2, options, |name, value| {
+    let names: &[&str] = match function {
+        "list" => &["limit", "after", "reverse", "values", "start", "stop", "skip"],
+        _ => &["limit", "after", "reverse", "start", "stop", "skip"],
+    };
+    Options { lua, function, names }.for_each(2, options, |name, value| {
         match (name, value) {
             ("reverse", Value::Boolean(reverse)) => range.reverse = *reverse,
             ("values", Value::Boolean(wanted)) => values = *wanted,
@@ -132,9 +188,8 @@ fn go_after(range: &mut ListRange, key: Bytes) {
 /// machine. Returns the last key if there are more.
 fn collect(
     host: &Host,
-    lua: &Lua,
     mut listing: Listing,
-    found: &Table,
+    add: impl Fn(&[(Bytes, Record)]) -> mlua::Result<()>,
 ) -> mlua::Result<Option<Bytes>> {
     let mut batch_keys = BATCH_KEYS;
     let mut left = listing.limit.unwrap_or(LIST_LIMIT_DEFAULT);
@@ -151,7 +206,7 @@ fn collect(
         let skipped = listing.skip.min(count);
         let taken = left.min(count - skipped);
         (listing.skip, left) = (listing.skip - skipped, left - taken);
-        append(lua, found, batch.iter().skip(skipped).take(taken), listing.values)?;
+        add(batch.get(skipped..skipped + taken).unwrap_or_default())?;
         last = batch.into_iter().take(skipped + taken).next_back().map(|(key, _)| key).or(last);
         if skipped + taken < count {
             return Ok(last);
@@ -165,12 +220,7 @@ fn collect(
 }
 
 /// Appends keys to a list, or pairs of key and value.
-fn append<'r>(
-    lua: &Lua,
-    list: &Table,
-    rows: impl Iterator<Item = &'r (Bytes, Record)>,
-    has_values: bool,
-) -> mlua::Result<()> {
+fn append(lua: &Lua, list: &Table, rows: &[(Bytes, Record)], has_values: bool) -> mlua::Result<()> {
     let ((), ()) = with_stack(lua, list, |stack| {
         for (key, record) in rows {
             if has_values {

@@ -65,7 +65,6 @@ pub(super) fn kvdb(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     let info_mt = keys::info_metatable(lua, host)?;
     keys::register(lua, host, &kvdb, &info_mt)?;
     let array_mt = lua.create_table()?;
-    list::register(lua, host, &kvdb, &array_mt)?;
     kvdb.raw_set("now", function(lua, host, |host, _, ()| host.now())?)?;
     let strict = |host: &Host, _: &Lua, ()| {
         host.doubts.borrow_mut().is_strict = true;
@@ -76,6 +75,7 @@ pub(super) fn kvdb(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     numbers::register(lua, host, &kvdb)?;
     let json = json::table(lua, host, array_mt.clone())?;
     records::register(lua, host, &json, &array_mt, &info_mt)?;
+    list::register(lua, host, (&kvdb, &json), &array_mt)?;
     json.set_readonly(true);
     key_parts::register(lua, host, &kvdb, &info_mt)?;
     app::serve::register(lua, host, &kvdb, &array_mt)?;

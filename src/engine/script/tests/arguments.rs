@@ -42,11 +42,13 @@ const CALLS: &str = "
     json.decode '1'
     json.encode 1?
     json.get 'k' | {}?
+    json.list 'k' | {}?
     json.or_nil 1?
     json.set 'k' | 1 | {}?
     jwt.sign {} | {algorithm = 'HS256', key = string.rep('k', 32), ttl = 5}
     jwt.verify 'a.b.c'? | {algorithm = 'HS256', key = string.rep('k', 32), issuer = 'a', audience = 'b'}
     key 'a'
+    key_parts 'a'
     list 'k' | {}?
     live
     log 'a'?

@@ -47,8 +47,8 @@ const TYPES: [(&str, [&str; 2], &[&str]); 6] = [
         ],
     ),
     ("number", ["2.5", "-3"], &["\"nan\"", "\"inf\"", "\"1e999\"", "\"0x10\"", "\"1,5\"", "[]"]),
-    ("boolean", ["false", "true"], &["\"no\"", "2", "\"TRUE\""]),
-    ("list", ["[]", "[1,\"a\"]"], &["{}", "{\"a\":1}", "\"a\"", "1"]),
+    ("boolean", ["false", "true"], &["\"no\"", "2", "\"truee\""]),
+    ("list", ["[]", "[1,\"a\"]"], &["{}", "{\"a\":1}", "\"[a\""]),
     ("object", ["{}", "{\"a\":1}"], &["[]", "[1]", "\"a\""]),
 ];
 
@@ -219,4 +219,98 @@ fn a_response_has_the_same_shape_whatever_its_data() {
     let world = &mut world().strict();
     assert_eq!(world.prints("kvdb.respond(200, {[2] = 'sold'})"), r#"{"2":"sold"}"#);
     assert_eq!(world.prints("kvdb.respond(200, kvdb.list('none:'))"), "[]");
+}
+
+#[test]
+fn items_and_fields_are_checked_and_converted_like_parameters() {
+    let world = &mut world().strict();
+    let (seats, lines) = (
+        "{'list', of = {'integer', min = 1}}",
+        "{'list', of = {'object', of = {n = {'integer', default = 1}}}}",
+    );
+    for source in SOURCES {
+        for (declared, value, expected) in [
+            (seats, r#"[7,"7",9007199254740993]"#, "[7,7,9007199254740993]"),
+            (seats, "[]", "[]"),
+            (seats, "[7,0]", "`p` item 2 must be at least 1"),
+            (seats, "[null,7]", "`p` item 1 is missing"),
+            (
+                seats,
+                "[1.00000000000000000001]",
+                "`p` item 1 must be a decimal integer of at most 64 bits",
+            ),
+            (seats, r#"{"2":1}"#, "`p` must be a list, in JSON"),
+            (lines, r#"[{"n":"2","admin":true},{}]"#, r#"[{"n":2},{"n":1}]"#),
+            (
+                lines,
+                r#"[{},{"n":[]}]"#,
+                "`p` item 2 field `n` must be a decimal integer of at most 64 bits",
+            ),
+            ("{'list', of = {'list', of = 'boolean'}}", r#"[["True"],[]]"#, "[[true],[]]"),
+            ("{'string', max = 5}", r#""ab\r\ncd""#, r#""ab\r\ncd""#),
+            ("{'string', max = 4}", r#""ab\r\ncd""#, "`p` must have at most 4 characters"),
+        ] {
+            assert_eq!(read(world, declared, source, &[value]), expected, "{source} {value}");
+        }
+    }
+    for count in [1, 21, 1001] {
+        assert_eq!(
+            read(world, seats, "query", &vec!["7"; count]),
+            format!("[{}]", vec!["7"; count].join(","))
+        );
+    }
+    assert_eq!(read(world, "'list'", "query", &["a", "[b]"]), r#"["a","[b]"]"#);
+    for wrong in [
+        "{'string', of = 'string'}",
+        "{'list', of = {n = 'integer'}}",
+        "{'object', of = {'integer'}}",
+        "own",
+    ] {
+        let source = format!("local own = {{'list'}} own.of = own kvdb.input({{q = {wrong}}})");
+        assert!(
+            world.run(&source).result.unwrap_err().to_string().contains("`q` has an `of` that"),
+            "{wrong}"
+        );
+    }
+}
+
+#[test]
+fn input_that_is_not_read_is_logged() {
+    let world = &mut world().strict();
+    for (media, body, flag, more, value, logged) in [
+        ("application/x-www-form-urlencoded", "\u{feff}{\"v\":true}", "", "", "true", ""),
+        ("text/plain", "v=true", "", "", "false", "`text/plain`"),
+        ("text/json", "{\"v\":true}", "", "", "false", "`text/json`"),
+        ("text/csv", "a,b", "", "local _ = kvdb.req.body", "false", ""),
+        ("", "", "v", "", "false", "`?v`"),
+        ("", "{\"v\":\"secret\"}", "", "", "`v` must be true or false\n", "has rejected a call: v"),
+    ] {
+        let headers = [("content-type".into(), media.into())].into();
+        world.request = HttpRequest {
+            body: body.into(),
+            headers,
+            flags: vec![flag.into()],
+            ..HttpRequest::default()
+        };
+        let outcome = world.run(&format!(
+            "kvdb.print(tostring(kvdb.input({{v = {{'boolean', default = false}}}}).v)) {more}"
+        ));
+        let log = outcome.log.concat();
+        assert_eq!(outcome.result.unwrap().body, value);
+        assert!(
+            log.contains(logged) && log.is_empty() == logged.is_empty() && !log.contains("secret"),
+            "{body}: {log}"
+        );
+    }
+}
+
+#[test]
+fn listed_records_are_tables_and_their_keys_come_apart() {
+    let source = r#"local parts = {"l", 7, "a:%3A", "0000000000000000007", ""}
+        for n = 1, 3 do kvdb.json.set(kvdb.key("l", n), {amount = n}) end
+        local page = kvdb.json.list("l:", {limit = 2})
+        local rest = kvdb.json.list("l:", {after = page.more})
+        assert(kvdb.json.encode({kvdb.key_parts(kvdb.key(unpack(parts)))}) == kvdb.json.encode(parts) and rest.more == nil)
+        kvdb.print(kvdb.json.encode({page, {kvdb.key_parts(rest.keys[1])}, kvdb.json.list("x"), kvdb.json.list("x").keys}))"#;
+    assert_eq!(world().strict().prints(source), r#"[[{"amount":1},{"amount":2}],["l",3],[],[]]"#);
 }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::lint::Finding;
 use super::mistakes::{is_error_name, is_exempt, is_ours, likely_mistakes};
 use super::parameters::{Inputs, LOOK_AHEAD};
+use super::validators::{early_exits, regular_expressions};
 use crate::script::luau::calls::{Call, callee, calls};
 use crate::script::luau::lexer::Token::{Sign, Text, Word};
 use crate::script::luau::lexer::{Located, line_finder, tokens};
@@ -41,8 +42,13 @@ pub fn likely_hazards(source: &str) -> Vec<Finding> {
         let end = inputs.unchecked_end(&tokens, at).filter(|end| code.loses_nil(at, *end))?;
         code.finding(at, end - 1, UNCHECKED).filter(|own| !mistakes.contains(&own.span.start))
     });
-    let mut findings: Vec<_> =
-        calls.iter().filter_map(|call| code.check_results(*call)).chain(unchecked).collect();
+    let mut findings: Vec<_> = calls
+        .iter()
+        .filter_map(|call| code.check_results(*call))
+        .chain(unchecked)
+        .chain(early_exits(&tokens))
+        .chain(regular_expressions(&tokens))
+        .collect();
     findings.sort_by_key(|finding| finding.span.start);
     findings
 }

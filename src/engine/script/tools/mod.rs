@@ -6,3 +6,4 @@ pub(super) mod location;
 pub(super) mod mistakes;
 mod parameters;
 pub(super) mod test_file;
+mod validators;

@@ -294,9 +294,10 @@ function methods.live(t: Options, target: string, given: Options?): Options
 end
 
 function methods.token(_: Options, given: Options?): string
-	local options = table.clone(options_of("token", given, { "permissions", "prefix", "ttl" }))
+	local options = table.clone(options_of("token", given, { "name", "permissions", "prefix", "ttl" }))
 	options.permissions = table.concat(expect(options.permissions, "table", "`permissions`"), ",")
-	local response = api("POST", "/{bucket}/tokens/", form(options), "application/x-www-form-urlencoded")
+	local path = if options.name then "/-/buckets/{bucket}/tokens" else "/{bucket}/tokens/"
+	local response = api("POST", path, form(options), "application/x-www-form-urlencoded")
 	return (string.gsub(string.gsub(response.body, "^access_token=", ""), "%s+$", ""))
 end
 

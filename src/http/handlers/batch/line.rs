@@ -115,7 +115,8 @@ impl Parser {
             Some(_) if !fields.is_empty() => return Err(unknown(&fields, "`txn`")),
             Some(list) => parse_list(list.get(), self.value_bytes_max)?,
         };
-        let request = BucketRequest::Operation(Operation::Batch(steps), credential);
+        let request =
+            BucketRequest::Operation(Operation::Batch(steps), credential, Some(self.cause));
         Ok((Kind::Operations, (request, once)))
     }
 

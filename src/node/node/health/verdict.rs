@@ -99,11 +99,7 @@ impl Member {
         let (receives, has_expired) =
             (self.about.receives_snapshot(), self.has_expired(now_seconds));
         let is_behind = condition.is_behind || self.lag > Some(LAG_MAX);
-        let why_behind = match (receives, is_behind) {
-            (true, _) => "is catching up from a snapshot: wait",
-            (_, true) => "is behind the leader: wait, or check its disk and its log",
-            _ => "did not store a test entry: check that it runs, and read its log",
-        };
+        let why = why_behind(receives, is_behind);
         let expires = certificate_ends.is_some_and(|end| end < now_seconds + CERTIFICATE_SECONDS);
         let is = |state| *data == Some(state);
         let checks = [
@@ -121,7 +117,7 @@ impl Member {
                 "has a full disk: free space on it, or inodes",
             ),
             (is(DataState::Renewing), CannotStore, "resyncing", "is being resynced: wait"),
-            (receives || is_behind || self.failed_probe, CannotStore, "behind", why_behind),
+            (receives || is_behind || self.failed_probe, CannotStore, "behind", why),
             (
                 is(DataState::Damaged),
                 CannotLead,
@@ -367,6 +363,14 @@ impl Facts {
                 )
             })
         })
+    }
+}
+
+fn why_behind(receives_snapshot: bool, lags: bool) -> &'static str {
+    match (receives_snapshot, lags) {
+        (true, _) => "is catching up from a snapshot: wait",
+        (_, true) => "is behind the leader: wait, or check its disk and its log",
+        _ => "did not store a test entry: check that it runs, and read its log",
     }
 }
 

@@ -76,7 +76,8 @@ impl LiveCall {
         vars.remove(REMOTE_ADDR);
         let request = HttpRequest { headers: Arc::default(), ..(*self.call.request).clone() };
         // No `..` here: whoever adds a field must decide whether it separates viewers.
-        let HttpRequest { method, path, body, fields, app, headers: _, cause: _ } = &request;
+        let HttpRequest { flags: _, method, path, body, fields, app, headers: _, cause: _ } =
+            &request;
         let app = app.as_ref().map(
             |AppRequest { base, raw_path, query, bound_to, form_error, route: _ }| {
                 (base, raw_path, query, bound_to, form_error)

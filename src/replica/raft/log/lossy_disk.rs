@@ -45,15 +45,24 @@ impl LossyDisk {
     pub(in crate::raft) fn cut_power(&self, random: &mut Rng) {
         let (disk, share) = (&mut *self.0.lock(), [0.0, 0.5, 0.9][random.usize(..3)]);
         let mut survives = || random.f32() < share;
-        disk.unsynced.drain(..).filter(|_| survives()).for_each(|own| change(&mut disk.synced_names, own));
+        disk.unsynced
+            .drain(..)
+            .filter(|_| survives())
+            .for_each(|own| change(&mut disk.synced_names, own));
         let all = disk.synced_names.clone();
-        disk.synced_names.retain(|path, _| path.ancestors().all(|dir| dir.parent().is_none() || all.contains_key(dir)));
+        disk.synced_names.retain(|path, _| {
+            path.ancestors().all(|dir| dir.parent().is_none() || all.contains_key(dir))
+        });
         disk.names = disk.synced_names.clone();
         for [written, synced] in &mut disk.files {
             if survives() {
                 synced.resize(written.len(), 0);
             }
-            for (old, new) in synced.chunks_mut(SECTOR_BYTES).zip(written.chunks(SECTOR_BYTES)).filter(|_| survives()) {
+            for (old, new) in synced
+                .chunks_mut(SECTOR_BYTES)
+                .zip(written.chunks(SECTOR_BYTES))
+                .filter(|_| survives())
+            {
                 old.iter_mut().zip(new).for_each(|(old, new)| *old = *new);
             }
             written.clone_from(synced);
@@ -62,7 +71,10 @@ impl LossyDisk {
 
     fn step(&self, work: impl FnOnce(&mut Contents)) -> Result<()> {
         let mut disk = self.0.lock();
-        disk.steps_left = disk.steps_left.map(|left| left.checked_sub(1).ok_or(ErrorKind::BrokenPipe)).transpose()?;
+        disk.steps_left = disk
+            .steps_left
+            .map(|left| left.checked_sub(1).ok_or(ErrorKind::BrokenPipe))
+            .transpose()?;
         work(&mut disk);
         Ok(())
     }
@@ -92,7 +104,10 @@ impl Disk for LossyDisk {
 
     fn list(&self, dir: &Path) -> Result<Vec<(PathBuf, bool)>> {
         let names = self.0.lock().names.clone().into_iter();
-        Ok(names.filter(|(path, _)| path.parent() == Some(dir)).map(|(path, file)| (path, file.is_some())).collect())
+        Ok(names
+            .filter(|(path, _)| path.parent() == Some(dir))
+            .map(|(path, file)| (path, file.is_some()))
+            .collect())
     }
 
     fn create_dir(&self, dir: &Path) -> Result<()> {
@@ -109,9 +124,16 @@ impl Disk for LossyDisk {
 
     fn sync_dir(&self, dir: &Path) -> Result<()> {
         let is_in_dir = |(removed, added): &mut NameChange| {
-            removed.iter().chain(added.iter().map(|(path, _)| path)).all(|path| path.parent() == Some(dir))
+            removed
+                .iter()
+                .chain(added.iter().map(|(path, _)| path))
+                .all(|path| path.parent() == Some(dir))
         };
-        self.step(|disk| disk.unsynced.extract_if(.., is_in_dir).for_each(|own| change(&mut disk.synced_names, own)))
+        self.step(|disk| {
+            disk.unsynced
+                .extract_if(.., is_in_dir)
+                .for_each(|own| change(&mut disk.synced_names, own))
+        })
     }
 }
 
@@ -121,7 +143,10 @@ struct File(LossyDisk, usize);
 impl DiskFile for File {
     fn read(&self, at: u64, length: u64) -> Result<Vec<u8>> {
         let disk = self.0.0.lock();
-        Ok(disk.files[self.1][0].get(at as usize..(at + length) as usize).ok_or(ErrorKind::UnexpectedEof)?.to_vec())
+        Ok(disk.files[self.1][0]
+            .get(at as usize..(at + length) as usize)
+            .ok_or(ErrorKind::UnexpectedEof)?
+            .to_vec())
     }
 
     fn write(&self, at: u64, bytes: &[u8]) -> Result<()> {

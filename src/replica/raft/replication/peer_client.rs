@@ -38,7 +38,7 @@ use super::rpc_error::{RpcError, check_accepted, interrupted, unreachable};
 use super::server::{INVENTORY, TERM};
 use super::snapshot;
 use super::traffic::Traffic;
-use crate::peer::{Connector, Frames, HELLO, check_recent, frame, request_version};
+use crate::peer::{Connector, Frames, HELLO, check_recent, frame, version_over};
 use crate::raft::compaction::{Compaction, Transfer};
 use crate::raft::election::{Candidacy, Quiet};
 use crate::raft::types::{NodeId, Snapshot, TypeConfig, Vote};
@@ -98,7 +98,7 @@ impl Context {
         instance: &str,
     ) -> kvdb_core::error::Result<u32> {
         let request = self.connector.post(&self.control, id, instance, HELLO).await?;
-        request_version(&self.connector, request, &format!("node {id}")).await
+        version_over(&*self.connector.link, request, &format!("node {id}")).await
     }
 }
 

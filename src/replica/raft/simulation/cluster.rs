@@ -64,7 +64,8 @@ pub(super) fn peer(id: NodeId) -> Peer {
 
 impl Cluster {
     pub(super) fn trace(&self, event: std::fmt::Arguments<'_>) {
-        let (checksum, writes) = (self.network.0.lock().checksum as u16, self.observer.acknowledged.lock().len());
+        let (checksum, writes) =
+            (self.network.0.lock().checksum as u16, self.observer.acknowledged.lock().len());
         println!("{:>6} ms  {checksum:04x} {writes:>4} writes  {event}", self.now);
     }
 
@@ -82,20 +83,32 @@ impl Cluster {
 
     /// The newest term in which a running node believes that it leads, and that node.
     pub(super) fn leader(&self) -> Option<(u64, NodeId)> {
-        self.machines.keys().filter_map(|id| Some((self.group(*id)?.leadership.borrow().own_term?, *id))).max()
+        self.machines
+            .keys()
+            .filter_map(|id| Some((self.group(*id)?.leadership.borrow().own_term?, *id)))
+            .max()
     }
 
     /// The nodes that are waiting for a sync, or only for that of a vote.
     pub(super) fn syncing(&self, only_votes: bool) -> Vec<NodeId> {
-        let waits = |own: &Process| own.syncing.as_ref().is_some_and(|(.., term)| !only_votes || *term > own.synced_term);
-        self.ids().into_iter().filter(|id| self.machines[id].process.as_ref().is_some_and(waits)).collect()
+        let waits = |own: &Process| {
+            own.syncing.as_ref().is_some_and(|(.., term)| !only_votes || *term > own.synced_term)
+        };
+        self.ids()
+            .into_iter()
+            .filter(|id| self.machines[id].process.as_ref().is_some_and(waits))
+            .collect()
     }
 
     pub(super) fn has_all_writes(&self, id: NodeId) -> bool {
         self.observer.has_all_writes(&self.machines[&id].state.as_ref().unwrap().0)
     }
 
-    pub(super) fn spawn<F: Future<Output: Send> + Send + 'static>(&self, id: NodeId, work: impl FnOnce(RaftGroup) -> F) {
+    pub(super) fn spawn<F: Future<Output: Send> + Send + 'static>(
+        &self,
+        id: NodeId,
+        work: impl FnOnce(RaftGroup) -> F,
+    ) {
         if let (Some(process), Some(group)) = (&self.machines[&id].process, self.group(id)) {
             process.runtime.spawn(work(group.clone()));
         }
@@ -109,11 +122,18 @@ impl Cluster {
         self.trace(format_args!("node {id} starts"));
         let (machine, network) = (self.machines.get_mut(&id).unwrap(), self.network.clone());
         let options = Options { segment_bytes: 4096, cache_bytes: 1024, read_bytes: 1024 };
-        let (log, writer) = LogStore::open_on(Arc::new(machine.disk.clone()), Path::new("/log"), options).unwrap();
+        let (log, writer) =
+            LogStore::open_on(Arc::new(machine.disk.clone()), Path::new("/log"), options).unwrap();
         let synced_term = log.term().unwrap();
-        assert!(synced_term >= machine.voted, "node {id} has forgotten its vote of term {}", machine.voted);
+        assert!(
+            synced_term >= machine.voted,
+            "node {id} has forgotten its vote of term {}",
+            machine.voted
+        );
         // A state that is ahead of its log would lead to a snapshot, so that one is always lost.
-        let is_in_log = |state: &State| applied_entry(&state.latest()).unwrap().is_none_or(|last| log.holds(last).unwrap());
+        let is_in_log = |state: &State| {
+            applied_entry(&state.latest()).unwrap().is_none_or(|last| log.holds(last).unwrap())
+        };
         machine.state.take_if(|(state, ..)| self.random.u8(..4) > 0 || !is_in_log(state));
         let (state, data, _) = machine.state.get_or_insert_with(|| {
             let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
@@ -121,7 +141,10 @@ impl Cluster {
             (Arc::new(State::open(&data, Tuning::default()).unwrap()), data, dir)
         });
         let state_machine = StateMachine::new(Arc::clone(state), Arc::new(|_| Ok(()))).unwrap();
-        let mut connector = Connector::new(Arc::new(PeerIdentity::new(id, id.to_string(), Some("c".into()), "secret")), None);
+        let mut connector = Connector::new(
+            Arc::new(PeerIdentity::new(id, id.to_string(), Some("c".into()), "secret")),
+            None,
+        );
         connector.link = Box::new(Port(network.clone(), id));
         let timing = Timing {
             heartbeat_ms: 100,
@@ -132,25 +155,44 @@ impl Cluster {
             snapshot_pace: Pace::default(),
             has_backup: false,
         };
-        let runtime = Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
-        let (group, round_trip) = (Arc::<OnceLock<_>>::default(), Duration::from_millis(32) * self.is_distant.into());
+        let runtime =
+            Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+        let (group, round_trip) =
+            (Arc::<OnceLock<_>>::default(), Duration::from_millis(32) * self.is_distant.into());
         let (started, own_log, incoming) = (Arc::clone(&group), log.clone(), data.incoming());
         network.0.lock().off.remove(&id);
         runtime.spawn(async move {
-            let group = RaftGroup::start(&timing, Arc::new(connector), own_log, state_machine, incoming).await.unwrap();
+            let group =
+                RaftGroup::start(&timing, Arc::new(connector), own_log, state_machine, incoming)
+                    .await
+                    .unwrap();
             group.note_round_trip(round_trip);
             let routes = group.routes().route(HELLO, axum::routing::post(async || ()));
             network.0.lock().servers.insert(id, (tokio::runtime::Handle::current(), routes));
             started.get_or_init(|| group);
         });
-        machine.process = Some(Process { runtime, group, log, writer, syncing: None, synced_term, ran_until: self.now, checked: 0 });
+        machine.process = Some(Process {
+            runtime,
+            group,
+            log,
+            writer,
+            syncing: None,
+            synced_term,
+            ran_until: self.now,
+            checked: 0,
+        });
     }
 
     /// Ends a node's process anywhere in its pending write, and perhaps cuts the power too.
     pub(super) fn crash(&mut self, id: NodeId, cuts_power: bool) {
-        self.trace(format_args!("fault: node {id} {}", if cuts_power { "loses power" } else { "is killed" }));
-        let (machine, _server) = (self.machines.get_mut(&id).unwrap(), self.network.0.lock().servers.remove(&id));
-        if let Some(Process { mut writer, syncing: Some((batch, ..)), .. }) = machine.process.take() {
+        self.trace(format_args!(
+            "fault: node {id} {}",
+            if cuts_power { "loses power" } else { "is killed" }
+        ));
+        let (machine, _server) =
+            (self.machines.get_mut(&id).unwrap(), self.network.0.lock().servers.remove(&id));
+        if let Some(Process { mut writer, syncing: Some((batch, ..)), .. }) = machine.process.take()
+        {
             machine.disk.stop_after(Some(self.random.usize(..4)));
             _ = writer.commit(batch);
             machine.disk.stop_after(None);
@@ -176,14 +218,16 @@ impl Cluster {
     }
 
     fn advance(&mut self, id: NodeId) -> Option<()> {
-        let machine = self.machines.get_mut(&id).filter(|machine| machine.paused_until <= self.now)?;
+        let machine =
+            self.machines.get_mut(&id).filter(|machine| machine.paused_until <= self.now)?;
         let (process, (state, ..)) = (machine.process.as_mut()?, machine.state.as_ref()?);
         let missed = self.now - TICK - std::mem::replace(&mut process.ran_until, self.now);
         process.runtime.block_on(async {
             if missed > 0 {
                 tokio::time::advance(Duration::from_millis(missed)).await;
             }
-            if let Some((batch, _, term)) = process.syncing.take_if(|(_, end, _)| *end <= self.now) {
+            if let Some((batch, _, term)) = process.syncing.take_if(|(_, end, _)| *end <= self.now)
+            {
                 process.writer.commit(batch).unwrap();
                 process.synced_term = term;
             }
@@ -192,10 +236,12 @@ impl Cluster {
         let _context = process.runtime.handle().enter();
         if process.syncing.is_none() {
             let end = self.now + self.random.u64(machine.sync_max / 2..=machine.sync_max);
-            process.syncing = process.writer.take().map(|batch| (batch, end, process.log.term().unwrap()));
+            process.syncing =
+                process.writer.take().map(|batch| (batch, end, process.log.term().unwrap()));
         }
         let group = process.group.get()?;
-        machine.voted = machine.voted.max(group.raft.metrics().borrow_watched().vote.leader_id.term);
+        machine.voted =
+            machine.voted.max(group.raft.metrics().borrow_watched().vote.leader_id.term);
         self.observer.check_applied(id, group, state, &mut process.checked);
         let term = group.leadership.borrow().own_term?;
         if self.random.f32() < self.load {
@@ -205,6 +251,8 @@ impl Cluster {
             self.observer.read(group.clone(), Arc::clone(state));
         }
         drop(_context);
-        self.observer.check_leader(id, term).then(|| self.trace(format_args!("node {id} leads term {term}")))
+        self.observer
+            .check_leader(id, term)
+            .then(|| self.trace(format_args!("node {id} leads term {term}")))
     }
 }

@@ -49,7 +49,8 @@ fn simulate(seed: u64, mutant: &str) -> Result<String, String> {
         .envs([("SIMULATION_SEED", &*seed.to_string()), ("SIMULATION_MUTANT", mutant)])
         .output()
         .unwrap();
-    let [trace, errors] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
+    let [trace, errors] =
+        [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
     let trace: String = trace.split_inclusive('\n').filter(|line| line.contains(" ms  ")).collect();
     if output.status.success() && errors.is_empty() && !trace.is_empty() {
         return Ok(trace);
@@ -58,18 +59,28 @@ fn simulate(seed: u64, mutant: &str) -> Result<String, String> {
 }
 
 /// Runs seeds on all cores until one fails, or the seeds or the time are used up. Returns the numbers of seeds and faults.
-fn search(seeds: std::ops::Range<u64>, time: Duration, run: impl Fn(u64) -> Result<String, String> + Sync) -> Result<(usize, usize), String> {
+fn search(
+    seeds: std::ops::Range<u64>,
+    time: Duration,
+    run: impl Fn(u64) -> Result<String, String> + Sync,
+) -> Result<(usize, usize), String> {
     let (next, begun) = (AtomicU64::new(seeds.start), Instant::now());
     let work = || {
         let own = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
         let own = own.take_while(|seed| *seed < seeds.end && begun.elapsed() < time);
         let faults = own.map(|seed| run(seed).map(|trace| trace.matches("fault:").count()));
-        faults.collect::<Result<Vec<_>, _>>().inspect_err(|_| next.store(seeds.end, Ordering::Relaxed))
+        faults
+            .collect::<Result<Vec<_>, _>>()
+            .inspect_err(|_| next.store(seeds.end, Ordering::Relaxed))
     };
     std::thread::scope(|scope| {
         let cores = std::thread::available_parallelism().unwrap().get();
         let threads: Vec<_> = (0..cores).map(|_| scope.spawn(work)).collect();
-        let faults = threads.into_iter().map(|own| own.join().unwrap()).collect::<Result<Vec<_>, _>>()?.concat();
+        let faults = threads
+            .into_iter()
+            .map(|own| own.join().unwrap())
+            .collect::<Result<Vec<_>, _>>()?
+            .concat();
         Ok((faults.len(), faults.iter().sum()))
     })
 }
@@ -95,10 +106,16 @@ fn fresh_seeds_pass_nightly() {
     if let (Some(seed), None) = (seed, minutes) {
         return print!("{}", simulate(seed, &mutant).unwrap_or_else(|failure| panic!("{failure}")));
     }
-    let (first, time) = (seed.unwrap_or_else(|| fastrand::u64(..1 << 40)), Duration::from_mins(minutes.unwrap_or(3)));
+    let (first, time) = (
+        seed.unwrap_or_else(|| fastrand::u64(..1 << 40)),
+        Duration::from_mins(minutes.unwrap_or(3)),
+    );
     println!("simulating for {time:?}, from seed {first}");
-    let run = |seed| if seed % 19 == 0 && mutant.is_empty() { twice(seed) } else { simulate(seed, &mutant) };
-    let (seeds, faults) = search(first..u64::MAX / 2, time, run).unwrap_or_else(|failure| panic!("{failure}"));
+    let run = |seed| {
+        if seed % 19 == 0 && mutant.is_empty() { twice(seed) } else { simulate(seed, &mutant) }
+    };
+    let (seeds, faults) =
+        search(first..u64::MAX / 2, time, run).unwrap_or_else(|failure| panic!("{failure}"));
     println!("{seeds} seeds with {faults} faults have passed");
     assert!(seeds > 0);
 }
@@ -106,7 +123,10 @@ fn fresh_seeds_pass_nightly() {
 #[test]
 fn planted_bugs_are_found_nightly() {
     for mutant in MUTANTS {
-        let run = |seed| simulate(seed, mutant).inspect_err(|_| assert!(simulate(seed, "").is_ok(), "seed {seed} fails anyway"));
+        let run = |seed| {
+            simulate(seed, mutant)
+                .inspect_err(|_| assert!(simulate(seed, "").is_ok(), "seed {seed} fails anyway"))
+        };
         let failure = search(0..500, Duration::MAX, run).expect_err(mutant);
         println!("{}", failure.lines().last().unwrap());
     }

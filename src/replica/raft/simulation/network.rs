@@ -59,7 +59,9 @@ pub(super) struct Wires {
 
 impl Wires {
     fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
-        self.blocks.contains(&(from, to, Block::All)) || self.off.contains(&from) || self.off.contains(&to)
+        self.blocks.contains(&(from, to, Block::All))
+            || self.off.contains(&from)
+            || self.off.contains(&to)
     }
 }
 
@@ -77,11 +79,14 @@ impl Network {
             }
             net.travelling.push((due, route, arrive));
         }
-        for (due, route @ Route { request, from, to, is_stream }, arrive) in std::mem::take(&mut net.travelling) {
+        for (due, route @ Route { request, from, to, is_stream }, arrive) in
+            std::mem::take(&mut net.travelling)
+        {
             if now > due + HELD_MAX {
                 net.broken.insert(request);
             }
-            let is_held = net.is_cut(from, to) || is_stream && net.blocks.contains(&(from, to, Block::Streams));
+            let is_held = net.is_cut(from, to)
+                || is_stream && net.blocks.contains(&(from, to, Block::Streams));
             let is_lost = net.broken.contains(&request);
             if !is_lost && (due > now || is_held || waiting.contains(&(request, from))) {
                 waiting.insert((request, from));
@@ -96,7 +101,10 @@ impl Network {
     }
 
     /// Opens one direction of a request. The stream fails if it ends before its body does.
-    fn open(&self, route: Route) -> (Pipe, impl Stream<Item = Result<Bytes, &'static str>> + use<>) {
+    fn open(
+        &self,
+        route: Route,
+    ) -> (Pipe, impl Stream<Item = Result<Bytes, &'static str>> + use<>) {
         let (sender, chunks) = mpsc::unbounded::<Option<Bytes>>();
         let chunks = chunks.map(|chunk| chunk.map(Ok)).chain(stream::iter([Some(Err("reset"))]));
         (Pipe(self.clone(), route, sender), chunks.scan((), |(), chunk| ready(chunk)))
@@ -138,13 +146,22 @@ impl Link for Port {
         let (head, body) = http::Request::<reqwest::Body>::try_from(request).unwrap().into_parts();
         let to = crate::tls::node_id(head.uri.host().unwrap()).unwrap();
         network.0.lock().requests += 1;
-        let route = Route { request: network.0.lock().requests, from, to, is_stream: head.uri.path() == "/raft/stream" };
-        let ((up, uploaded), (down, downloaded)) = (network.open(route), network.open(Route { from: to, to: from, ..route }));
+        let route = Route {
+            request: network.0.lock().requests,
+            from,
+            to,
+            is_stream: head.uri.path() == "/raft/stream",
+        };
+        let ((up, uploaded), (down, downloaded)) =
+            (network.open(route), network.open(Route { from: to, to: from, ..route }));
         let (respond, response) = oneshot::channel();
         up.post(move || {
-            let Some((runtime, router)) = network.0.lock().servers.get(&to).cloned() else { return };
+            let Some((runtime, router)) = network.0.lock().servers.get(&to).cloned() else {
+                return;
+            };
             runtime.spawn(async move {
-                let response = router.oneshot(http::Request::from_parts(head, Body::from_stream(uploaded)));
+                let response =
+                    router.oneshot(http::Request::from_parts(head, Body::from_stream(uploaded)));
                 let (head, body) = response.await.unwrap().into_parts();
                 down.post(move || _ = respond.send(head));
                 down.pump(body).await;
@@ -158,7 +175,8 @@ impl Link for Port {
     }
 
     fn refuses<'a>(&'a self, address: &'a [SocketAddr]) -> BoxFuture<'a, bool> {
-        let (net, from, to) = (self.0.0.lock(), self.1, address.first().map_or(0, |own| own.port().into()));
+        let (net, from, to) =
+            (self.0.0.lock(), self.1, address.first().map_or(0, |own| own.port().into()));
         match net.blocks.contains(&(from, to, Block::Refused)) {
             false if to == 0 || net.is_cut(from, to) || net.is_cut(to, from) => pending().boxed(),
             is_refused => ready(is_refused || !net.servers.contains_key(&to)).boxed(),

@@ -21,9 +21,15 @@ pub(super) fn run(seed: u64) {
     let mut cluster = Cluster { random, is_distant, election_ms, ..Cluster::default() };
     (1..=size).for_each(|id| cluster.start(id));
     cluster.run(10);
-    cluster.spawn(1, async move |group| group.found_cluster((1..=size).map(|id| (id, peer(id))).collect()).await.unwrap());
+    cluster.spawn(1, async move |group| {
+        group.found_cluster((1..=size).map(|id| (id, peer(id))).collect()).await.unwrap()
+    });
     cluster.recover();
-    if tests_elections { cluster.early_election(seed / 4) } else { cluster.random_faults() }
+    if tests_elections {
+        cluster.early_election(seed / 4)
+    } else {
+        cluster.random_faults()
+    }
     cluster.recover();
 }
 
@@ -41,11 +47,14 @@ impl Cluster {
         self.heal();
         let before = self.observer.writes;
         self.load = 0.05;
-        let commits = |own: &Self| own.observer.acknowledged.lock().values().next_back() > Some(&before);
+        let commits =
+            |own: &Self| own.observer.acknowledged.lock().values().next_back() > Some(&before);
         assert!(self.run_until(RECOVERY, commits), "the healed cluster commits nothing");
         self.load = 0.0;
         let is_complete = |own: &Self| {
-            own.leader().is_some_and(|(_, id)| own.group(id).unwrap().members().iter().all(|member| own.has_all_writes(member.id)))
+            own.leader().is_some_and(|(_, id)| {
+                own.group(id).unwrap().members().iter().all(|member| own.has_all_writes(member.id))
+            })
         };
         assert!(self.run_until(RECOVERY, is_complete), "a member lacks an acknowledged write");
         self.trace(format_args!("all members have all writes"));
@@ -53,7 +62,11 @@ impl Cluster {
 
     fn block(&mut self, from: &[NodeId], to: &[NodeId], block: Block) {
         self.trace(format_args!("fault: messages from {from:?} to {to:?} are blocked: {block:?}"));
-        self.network.0.lock().blocks.extend(from.iter().flat_map(|from| to.iter().map(move |to| (*from, *to, block))));
+        self.network
+            .0
+            .lock()
+            .blocks
+            .extend(from.iter().flat_map(|from| to.iter().map(move |to| (*from, *to, block))));
     }
 
     /// Each seed has its own subset of the kinds of faults, since some hide the effects of others.
@@ -82,7 +95,8 @@ impl Cluster {
         let any = *random.choice(&all).unwrap();
         let leader = self.leader().map_or(any, |(_, id)| id);
         let victim = if random.bool() { leader } else { any };
-        let (some, rest): (Vec<_>, Vec<_>) = all.iter().partition(|id| **id == victim || random.u8(..4) == 0);
+        let (some, rest): (Vec<_>, Vec<_>) =
+            all.iter().partition(|id| **id == victim || random.u8(..4) == 0);
         match kind {
             0 => self.crash(victim, random.bool()),
             // Random crashes rarely meet a pending sync, and hardly ever a pending vote.
@@ -90,12 +104,16 @@ impl Cluster {
                 if kind == 2 {
                     self.crash(leader, false);
                 }
-                self.run_until(1000, |own| own.syncing(kind == 2).len() > usize::from(any % 2 == 0));
+                self.run_until(1000, |own| {
+                    own.syncing(kind == 2).len() > usize::from(any % 2 == 0)
+                });
                 let victims = if random.u8(..4) == 0 { all } else { self.syncing(kind == 2) };
                 victims.iter().for_each(|id| self.crash(*id, true));
                 victims.iter().for_each(|id| self.start(*id));
             }
-            3 => [(&some, &rest), (&rest, &some)].into_iter().for_each(|(from, to)| self.block(from, to, Block::All)),
+            3 => [(&some, &rest), (&rest, &some)]
+                .into_iter()
+                .for_each(|(from, to)| self.block(from, to, Block::All)),
             4 if random.bool() => self.block(&some, &rest, Block::All),
             4 => self.block(&[any], &some, Block::All),
             // The others may then elect a successor of which the leader does not hear.
@@ -106,7 +124,9 @@ impl Cluster {
             }
             6 => {
                 let (loss, delay) = ([0.0, 0.01, 0.1][random.usize(..3)], random.u64(..200));
-                self.trace(format_args!("fault: messages take up to {delay} ms, and {loss} of them are lost"));
+                self.trace(format_args!(
+                    "fault: messages take up to {delay} ms, and {loss} of them are lost"
+                ));
                 let mut net = self.network.0.lock();
                 (net.loss, net.delay_max) = (loss, delay);
             }
@@ -118,14 +138,22 @@ impl Cluster {
             8 => self.slow_syncs(&some, [50, 300, 2000][random.usize(..3)]),
             9 => {
                 let resigns = any != leader && random.bool();
-                self.trace(format_args!("fault: node {leader} {} to node {any}", if resigns { "resigns" } else { "hands over" }));
-                self.spawn(leader, async move |group| if resigns { group.resign(any).await } else { group.transfer_leader(any).await });
+                self.trace(format_args!(
+                    "fault: node {leader} {} to node {any}",
+                    if resigns { "resigns" } else { "hands over" }
+                ));
+                self.spawn(leader, async move |group| {
+                    if resigns { group.resign(any).await } else { group.transfer_leader(any).await }
+                });
             }
             _ => {
-                self.trace(format_args!("fault: node {leader} removes node {victim}, or adds the missing voter"));
+                self.trace(format_args!(
+                    "fault: node {leader} removes node {victim}, or adds the missing voter"
+                ));
                 self.spawn(leader, async move |group| {
                     group.finish_change().await;
-                    let missing = all.into_iter().find(|id| !group.member(*id).is_ok_and(|own| own.voter));
+                    let missing =
+                        all.into_iter().find(|id| !group.member(*id).is_ok_and(|own| own.voter));
                     let Some(id) = missing else { return group.remove(victim).await };
                     group.add_learner(id, peer(id)).await?;
                     group.promote(id, Duration::from_secs(2)).await
@@ -159,7 +187,9 @@ impl Cluster {
                 self.crash(leader, false);
                 self.run(100);
                 self.trace(format_args!("fault: all voters become candidates at once"));
-                all.iter().for_each(|id| self.spawn(*id, async |group| group.raft.trigger().elect(false).await));
+                all.iter().for_each(|id| {
+                    self.spawn(*id, async |group| group.raft.trigger().elect(false).await)
+                });
             }
             3 => {
                 all.iter().for_each(|id| self.crash(*id, true));
@@ -169,10 +199,19 @@ impl Cluster {
                 self.trace(format_args!("fault: node {leader} pauses, and its streams break"));
                 self.network.0.lock().loss = 1.0;
                 self.run(300);
-                (self.network.0.lock().loss, self.machines.get_mut(&leader).unwrap().paused_until) = (0.0, u64::MAX);
-                return assert!(!self.run_until(limit, |own| own.leader() != Some(first)), "a paused leader was replaced");
+                (
+                    self.network.0.lock().loss,
+                    self.machines.get_mut(&leader).unwrap().paused_until,
+                ) = (0.0, u64::MAX);
+                return assert!(
+                    !self.run_until(limit, |own| own.leader() != Some(first)),
+                    "a paused leader was replaced"
+                );
             }
         }
-        assert!(self.run_until(limit, |own| own.leader() > Some(first)), "no early election within {limit} ms");
+        assert!(
+            self.run_until(limit, |own| own.leader() > Some(first)),
+            "no early election within {limit} ms"
+        );
     }
 }

@@ -9,12 +9,13 @@ use kvdb_core::error::Error;
 use mlua::{Lua, LuaString, Table, Value, Variadic};
 use smallvec::SmallVec;
 
-use self::rule::{Given, Rule};
+use self::rule::{Given, RULES_MAX, Rule};
 use super::{json, json_origins, json_proxy};
 use crate::script::arguments::wrong_type;
 use crate::script::call::{HttpRequest, REMOTE_ADDR};
 use crate::script::host::Host;
 use crate::script::kind::CallKind;
+use crate::script::log::REJECTED_INPUT;
 use crate::script::luau::binding::function;
 use crate::script::luau::budget::OrMessage;
 use crate::script::luau::raw::{Cursor, FIRST, SECOND, Slot, Stack, THIRD, with_stack};
@@ -62,6 +63,8 @@ struct Sources {
     request: Option<Arc<HttpRequest>>,
     /// True if the body is JSON, but `kvdb.var` has it as a form.
     is_also_form: bool,
+    /// The media type of a body that has no parameters which can be read.
+    unread: Option<String>,
     object: Option<Table>,
     /// The original texts of the object's long numbers.
     texts: Option<Table>,
@@ -95,7 +98,7 @@ impl Sources {
         let is_form = !is_line && media == "application/x-www-form-urlencoded";
         let is_default = is_line || is_form || matches!(media.as_str(), "" | "text/plain");
         let is_json = (!is_line && (media == "application/json" || media.ends_with("+json")))
-            || (is_default && body.starts_with(b"{"));
+            || (is_default && json_start(body) == Some(b'{'));
         let sources = match is_json
             .then(|| json::parse(host, lua, array_mt, body, true))
             .transpose()?
@@ -107,7 +110,17 @@ impl Sources {
             Some(Ok(_)) => return Err(reject(host, "the body must be a JSON object".to_owned())),
             Some(Err(error)) => return Err(reject(host, format!("the body is not JSON: {error}"))),
         };
-        Ok(Sources { request: Some(request), is_also_form: is_form && is_json, ..sources })
+        let is_read = body.is_empty()
+            || is_json
+            || is_form
+            || is_line
+            || media == "multipart/form-data" && request.app.is_some();
+        Ok(Sources {
+            unread: (!is_read).then_some(media),
+            request: Some(request),
+            is_also_form: is_form && is_json,
+            ..sources
+        })
     }
 
     /// The values that the query and the form have for a name.
@@ -145,6 +158,40 @@ impl Sources {
         Ok(values)
     }
 
+    /// Warns if the caller has probably sent a parameter that counts as absent.
+    fn warn_if_unread(
+        &self,
+        host: &Host,
+        lua: &Lua,
+        name: &str,
+        is_absent: bool,
+    ) -> mlua::Result<()> {
+        if self
+            .request
+            .as_ref()
+            .is_some_and(|request| request.flags.iter().any(|flag| flag == name))
+        {
+            return host.hint(
+                lua,
+                &format!(
+                    "`kvdb.input` takes `?{name}` as blank, and not as true: send `{name}=true`"
+                ),
+            );
+        }
+        let Some(media) = self.unread.as_ref().filter(|_| is_absent && host.wants_advice()) else {
+            return Ok(());
+        };
+        if host
+            .session()?
+            .modules
+            .sources()
+            .any(|own| ["req.body", "req.json"].iter().any(|read| own.1.contains(read)))
+        {
+            return Ok(());
+        }
+        host.hint(lua, &format!("`kvdb.input` finds no parameters in a body of the type `{media:.100}`: send a JSON object as application/json, or a form"))
+    }
+
     /// The value that the object has for a name.
     fn field(&self, stack: &mut Stack<'_>, name: Slot) -> mlua::Result<Option<Given>> {
         let Some(object) = &self.object else { return Ok(None) };
@@ -179,7 +226,7 @@ fn read(
     while let Some((key, declared)) = stack.push_next(FIRST, &mut cursor) {
         count += 1;
         host.budget.charge(1)?;
-        let rule = Rule::parse(host, lua, array_mt, (stack, declared))?;
+        let rule = Rule::parse(host, lua, array_mt, (stack, declared), &mut { RULES_MAX })?;
         let name = match stack.text(key).map(str::from_utf8) {
             _ if count > PARAMETERS_MAX => {
                 return Ok(Err(format!("it takes at most {PARAMETERS_MAX} parameters")));
@@ -196,9 +243,12 @@ fn read(
             }
         };
         let value = match &rule {
-            Ok(rule) => rule.apply(
-                sources.texts_of(host, name)?.into_iter().chain(sources.field(stack, key)?),
-            )?,
+            Ok(rule) => {
+                let mut texts = sources.texts_of(host, name)?;
+                sources.warn_if_unread(host, lua, name, texts.is_empty())?;
+                rule.gather(&mut texts)?;
+                rule.apply(texts.into_iter().chain(sources.field(stack, key)?))?
+            }
             Err(problem) => return Ok(Err(format!("`{name}` {problem}"))),
         };
         let name = || String::from_utf8_lossy(stack.text(key).unwrap_or_default());
@@ -221,10 +271,25 @@ fn read(
     Ok(Ok(()))
 }
 
+/// The first byte of a text that may be JSON.
+fn json_start(text: &[u8]) -> Option<u8> {
+    text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text).trim_ascii_start().first().copied()
+}
+
 /// Ends the call as `kvdb.abort(400, message)` does.
 fn reject(host: &Host, message: String) -> mlua::Error {
     match host.session() {
-        Ok(mut session) => session.answer.abort(400, (message + "\n").into()),
+        Ok(mut session) => {
+            // The rest of a line may quote the declaration, which may have stored values.
+            let names =
+                message.lines().filter_map(|line| line.strip_prefix('`')?.split('`').next());
+            let names = Some(Vec::from_iter(names).join(", ")).filter(|names| !names.is_empty());
+            let mut line =
+                format!("{REJECTED_INPUT}{}", names.as_deref().unwrap_or("it is no JSON object"));
+            session.secrets.values.mask_text(&mut line);
+            session.log.push_advice(&line);
+            session.answer.abort(400, (message + "\n").into());
+        }
         Err(error) => return error,
     }
     host.budget.stop()

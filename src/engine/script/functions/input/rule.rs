@@ -5,15 +5,19 @@ use std::cmp::Ordering;
 use bytes::Bytes;
 use kvdb_core::kv::Number;
 use mlua::{Function, Lua, LuaString, Table, Value};
+use smallvec::SmallVec;
 
+use super::{DECLARATION, json_proxy};
 use crate::script::arguments::lua_string;
 use crate::script::host::Host;
 use crate::script::luau::budget::OrMessage;
 use crate::script::luau::fallible::{globals, has_metatable};
-use crate::script::luau::raw::{Cursor, Peeked, Slot, Stack};
+use crate::script::luau::raw::{Cursor, Peeked, SECOND, Slot, Stack};
 use crate::script::numbers::{self, compare, may_be_rounded};
 use crate::script::value::{self, unwrapped};
 
+/// Maximum rules within the `of` of one parameter. It also ends a declaration that contains itself.
+pub(super) const RULES_MAX: usize = 128;
 /// Maximum length of a text that may be a number.
 const NUMBER_BYTES_MAX: usize = 1024;
 /// Maximum size of the choices that a message lists.
@@ -49,6 +53,14 @@ pub(super) struct Rule<'r> {
     pattern: Option<LuaString>,
     one_of: Option<Table>,
     default: Value,
+    of: Option<Box<Contents<'r>>>,
+}
+
+/// The option `of`.
+enum Contents<'r> {
+    Items(Rule<'r>),
+    /// The fields of an object, and the metatable of the result.
+    Fields(Vec<(Value, Rule<'r>)>, Table),
 }
 
 impl<'r> Rule<'r> {
@@ -58,6 +70,7 @@ impl<'r> Rule<'r> {
         lua: &'r Lua,
         array_mt: &'r Table,
         (stack, declared): (&mut Stack<'_>, Slot),
+        rules_left: &mut usize,
     ) -> mlua::Result<OrMessage<Self>> {
         let has_options = stack.is_table(declared);
         let name = if has_options { stack.push_item(declared, 1) } else { declared };
@@ -83,6 +96,7 @@ impl<'r> Rule<'r> {
             pattern,
             one_of,
             default,
+            of: None,
         };
         if !has_options {
             return Ok(Ok(rule));
@@ -90,7 +104,12 @@ impl<'r> Rule<'r> {
         let mut cursor = Cursor::default();
         while let Some((name, value)) = stack.push_next(declared, &mut cursor) {
             host.budget.charge_bytes(stack.text(value).map_or(0, <[u8]>::len))?;
-            if !matches!(stack.peek(name), Peeked::Number(1.0)) {
+            if stack.text(name) == Some(b"of") {
+                match rule.parse_contents((stack, value), rules_left)? {
+                    Ok(contents) => rule.of = Some(Box::new(contents)),
+                    Err(problem) => return Ok(Err(format!("has an `of` that {problem}"))),
+                }
+            } else if !matches!(stack.peek(name), Peeked::Number(1.0)) {
                 let value = stack.value(value)?;
                 if let Err(problem) = rule.set_option(stack.text(name).unwrap_or_default(), value) {
                     return Ok(Err(problem));
@@ -99,6 +118,115 @@ impl<'r> Rule<'r> {
             stack.remove_from(name);
         }
         Ok(rule.check_options()?.map(|()| rule))
+    }
+
+    fn parse_contents(
+        &self,
+        (stack, declared): (&mut Stack<'_>, Slot),
+        rules_left: &mut usize,
+    ) -> mlua::Result<OrMessage<Contents<'r>>> {
+        let mut parse = |stack: &mut Stack<'_>, declared| {
+            self.host.budget.charge(1)?;
+            let Some(left) = rules_left.checked_sub(1) else {
+                return Ok(Err(format!("has more than {RULES_MAX} rules")));
+            };
+            *rules_left = left;
+            Rule::parse(self.host, self.lua, self.array_mt, (stack, declared), rules_left)
+        };
+        match self.kind {
+            Type::List => return Ok(parse(stack, declared)?.map(Contents::Items)),
+            Type::Object if stack.is_table(declared) => {}
+            _ => {
+                return Ok(Err(
+                    "is neither the type of a list's items nor the fields of an object".to_owned(),
+                ));
+            }
+        }
+        let (mut fields, mut cursor) = (Vec::new(), Cursor::default());
+        while let Some((name, field)) = stack.push_next(declared, &mut cursor) {
+            match (stack.value(name)?, parse(stack, field)?) {
+                (name @ Value::String(_), Ok(rule)) => fields.push((name, rule)),
+                (name @ Value::String(_), Err(problem)) => {
+                    return Ok(Err(format!(
+                        "has a field `{:.255}` that {problem}",
+                        self.shown(&name)?
+                    )));
+                }
+                _ => return Ok(Err("has a field without a name".to_owned())),
+            }
+            stack.remove_from(name);
+        }
+        let metatable = self.lua.create_table_from([
+            (DECLARATION, stack.value(declared)?),
+            ("__index", stack.value(SECOND)?),
+        ])?;
+        Ok(Ok(Contents::Fields(fields, metatable)))
+    }
+
+    /// Checks and converts the items or fields of a value, into a new table.
+    fn apply_contents(&self, value: Value) -> mlua::Result<OrMessage<Value>> {
+        let (Some(contents), Some(table)) = (self.of.as_deref(), value.as_table()) else {
+            return Ok(Ok(value));
+        };
+        let ((table, texts), result) =
+            (json_proxy::open(&value)?.unwrap_or((table.clone(), None)), self.lua.create_table()?);
+        let convert = |name: &Value, rule: &Rule<'_>| {
+            self.host.budget.charge(1)?;
+            let value: Value = table.raw_get(name)?;
+            let text = texts
+                .as_ref()
+                .map(|texts| json_proxy::text_of(texts, name, &value))
+                .transpose()?
+                .flatten();
+            rule.apply(
+                (!value.is_nil()).then(|| text.map_or(Given::Value(value), Given::LongNumber)),
+            )
+        };
+        let metatable = match contents {
+            Contents::Items(rule) => {
+                for at in 1..=table.raw_len() as i64 {
+                    match convert(&Value::Integer(at), rule)? {
+                        Ok(Value::Nil) => return Ok(Err(format!("item {at} is missing"))),
+                        Ok(item) => result.raw_push(item)?,
+                        Err(problem) => return Ok(Err(format!("item {at} {problem}"))),
+                    }
+                }
+                self.array_mt
+            }
+            Contents::Fields(fields, metatable) => {
+                for (name, rule) in fields {
+                    match convert(name, rule)? {
+                        Ok(field) => result.raw_set(name, field)?,
+                        Err(problem) => {
+                            return Ok(Err(format!(
+                                "field `{:.255}` {problem}",
+                                self.shown(name)?
+                            )));
+                        }
+                    }
+                }
+                metatable
+            }
+        };
+        result.set_metatable(Some(metatable.clone())).map(|()| Ok(Value::Table(result)))
+    }
+
+    /// Makes one list of the values of a repeated field, such as `<select multiple>`, unless they are JSON.
+    pub(super) fn gather(&self, values: &mut SmallVec<[Given; 1]>) -> mlua::Result<()> {
+        let texts = values.iter().filter_map(|given| match given {
+            Given::Text(text) if self.kind == Type::List && !text.is_empty() => Some(text),
+            _ => None,
+        });
+        let is_json = |text: &Bytes| matches!(super::json_start(text), Some(b'[' | b'{'));
+        if !texts.clone().all(is_json) && texts.clone().all(|text| str::from_utf8(text).is_ok()) {
+            let list = self.lua.create_table()?;
+            for text in texts {
+                self.host.budget.charge_bytes(text.len())?;
+                list.raw_push(lua_string(self.lua, text)?)?;
+            }
+            *values = [Given::Value(Value::Table(list))].into();
+        }
+        Ok(())
     }
 
     fn set_option(&mut self, name: &[u8], value: Value) -> OrMessage<()> {
@@ -113,7 +241,7 @@ impl<'r> Rule<'r> {
             (b"one_of", Value::Table(list)) if list.raw_len() > 0 && !matches!(self.kind, Type::List | Type::Object) => self.one_of = Some(list),
             (b"one_of", _) => return Err("has a wrong `one_of`: it is a list of strings, numbers or booleans".to_owned()),
             (b"default", value) => self.default = value,
-            _ => return Err("has an unknown option: there are `min`, `max`, `pattern`, `one_of` and `default`".to_owned()),
+            _ => return Err("has an unknown option: there are `min`, `max`, `pattern`, `one_of`, `of` and `default`".to_owned()),
         }
         Ok(())
     }
@@ -134,9 +262,10 @@ impl<'r> Rule<'r> {
             default if !self.has_type(default)? => {
                 Err("has a `default` of another type".to_owned())
             }
-            default => {
-                self.check(default)?.map_err(|problem| format!("has a `default` that {problem}"))
-            }
+            default => self
+                .check(default)?
+                .and(self.apply_contents(default.clone())?.map(drop))
+                .map_err(|problem| format!("has a `default` that {problem}")),
         })
     }
 
@@ -159,7 +288,7 @@ impl<'r> Rule<'r> {
             }
             agreed = Some(value);
         }
-        Ok(match agreed.unwrap_or_default() {
+        let checked = match agreed.unwrap_or_default() {
             Value::Nil if self.is_optional || !self.default.is_nil() => {
                 Ok(self.copy_of(&self.default)?)
             }
@@ -169,7 +298,11 @@ impl<'r> Rule<'r> {
                 self.check(&list)?.map(|()| list)
             }
             value => self.check(&value)?.map(|()| value),
-        })
+        };
+        match checked {
+            Ok(value) if self.of.is_some() => self.apply_contents(value),
+            checked => Ok(checked),
+        }
     }
 
     /// Copies a table, so that a script that adds to a default does not change its declaration. An empty list is encoded as `[]`.
@@ -235,8 +368,13 @@ impl<'r> Rule<'r> {
             (Type::String, _) if text.is_ascii() || str::from_utf8(text).is_ok() => {
                 Some(lua_string(self.lua, text)?)
             }
-            (Type::Boolean, b"true" | b"1" | b"on") => Some(Value::Boolean(true)),
-            (Type::Boolean, b"false" | b"0" | b"off") => Some(Value::Boolean(false)),
+            (Type::Boolean, _) => {
+                let words = ["false", "true", "0", "1", "off", "on"].into_iter();
+                words
+                    .map(str::as_bytes)
+                    .position(|word| word.eq_ignore_ascii_case(text))
+                    .map(|at| Value::Boolean(at % 2 == 1))
+            }
             // The functions of `math` take only floats.
             (Type::Number, _) if is_number() => str::from_utf8(text)
                 .ok()
@@ -287,6 +425,13 @@ impl<'r> Rule<'r> {
             [(&self.min, Ordering::Less, "least"), (&self.max, Ordering::Greater, "most")]
         {
             if !bound.is_nil() && compare(&size, bound) == Some(beyond) {
+                // A browser counts a line break once towards `maxlength`, and sends it as two characters.
+                let typed = value.as_string().map(|text| {
+                    count(text.to_string_lossy().replace("\r\n", "\n").chars().count())
+                });
+                if typed.is_some_and(|size| compare(&size, bound) != Some(beyond)) {
+                    continue;
+                }
                 return Ok(Err(format!("must {verb} at {word} {}{unit}", self.shown(bound)?)));
             }
         }

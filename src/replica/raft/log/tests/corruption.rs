@@ -89,7 +89,11 @@ async fn flipped_bit_is_refused() {
         let mut damaged = bytes.clone();
         *damaged.get_mut(bit / 8).unwrap() ^= 1 << (bit % 8);
         fs::write(&path, &damaged).unwrap();
-        SyncedPosition::open(&SystemDisk, image.path()).unwrap().0.note(bytes.len() as u64).unwrap();
+        SyncedPosition::open(&SystemDisk, image.path())
+            .unwrap()
+            .0
+            .note(bytes.len() as u64)
+            .unwrap();
         assert!(is_corrupt(LogStore::open(image.path())), "bit {bit}");
         assert_eq!(fs::read(&path).unwrap(), damaged, "bit {bit}: refused and not changed");
     }

@@ -12,14 +12,19 @@ use super::*;
 type Model = (u64, Option<u64>, Vec<Entry>);
 
 fn open(disk: &LossyDisk) -> Result<(LogStore, Writer, Model)> {
-    let (mut store, writer) = LogStore::open_on(Arc::new(disk.clone()), Path::new("/log"), small_segments())?;
+    let (mut store, writer) =
+        LogStore::open_on(Arc::new(disk.clone()), Path::new("/log"), small_segments())?;
     let purged = store.read(|log| Ok(log.head.purged.map(|id| id.index)))?;
     let model = (store.term()?, purged, all(&mut store).now_or_never().unwrap());
     Ok((store, writer, model))
 }
 
 /// Makes a random change in the log and in the model. The future ends when the log acknowledges it.
-async fn change(store: &mut LogStore, (term, purged, entries): &mut Model, random: &mut Rng) -> bool {
+async fn change(
+    store: &mut LogStore,
+    (term, purged, entries): &mut Model,
+    random: &mut Rng,
+) -> bool {
     let (kind, place) = (random.u8(..8), random.usize(..entries.len().max(1)));
     match (kind, entries.get(place).map(|entry| entry.log_id)) {
         (0, _) => {
@@ -40,7 +45,10 @@ async fn change(store: &mut LogStore, (term, purged, entries): &mut Model, rando
         _ => {}
     }
     let next = purged.map_or(0, |last| last + 1) + entries.len() as u64;
-    let new = Vec::from_iter((next..next + random.u64(1..4)).map(|index| command(*term, index, vec![random.u8(..); random.usize(..300)])));
+    let new = Vec::from_iter(
+        (next..next + random.u64(1..4))
+            .map(|index| command(*term, index, vec![random.u8(..); random.usize(..300)])),
+    );
     entries.extend(new.clone());
     matches!(start(store, new).await.await, Ok(Ok(())))
 }
@@ -89,7 +97,10 @@ fn the_log_keeps_what_it_has_acknowledged_wherever_the_power_fails() {
     (0..40).for_each(crash_at_every_step);
     for mutant in [Mutant::AckBeforeFsync, Mutant::VoteUnsynced] {
         PLANTED.set(Some(mutant));
-        assert!(std::panic::catch_unwind(|| (0..5).for_each(crash_at_every_step)).is_err(), "{mutant:?}");
+        assert!(
+            std::panic::catch_unwind(|| (0..5).for_each(crash_at_every_step)).is_err(),
+            "{mutant:?}"
+        );
     }
 }
 
