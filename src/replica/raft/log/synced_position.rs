@@ -49,8 +49,9 @@ impl SyncedPosition {
             file.write(0, &encode(0)?)?;
             file.sync()?;
             disk.rename(&scratch, &path)?;
-            disk.sync_dir(dir)?;
         }
+        // An earlier process may have been killed between the rename and this sync.
+        disk.sync_dir(dir)?;
         let file = disk.open(&path, false)?;
         let bytes = encoding::decode::<[u8; 8]>(RAFT_LOG, &file.read(0, file.size()?)?)
             .map_err(|e| Error::corrupt(RAFT_LOG, format!("{}: {e}", path.display())))?;
