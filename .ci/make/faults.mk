@@ -34,10 +34,11 @@ nightly-campaigns: build-mutants setup-lab ## Run the nightly campaigns and ever
 	@export SEED=$(FRESH_SEED); echo "to repeat this run: make nightly-campaigns SEED=$$SEED"; \
 		.ci/steps.sh "nightly-campaigns SEED=$$SEED" nightly-histories campaign-overload nightly-faults nightly-operations
 
+INCIDENTS := rollback large-packets no-inodes deleted-files clock-years outage
 HANGS := sync-hang-one sync-hang-leader disk-hang-leader
 .PHONY: nightly-histories nightly-faults nightly-operations
 nightly-histories:
-	@$(MAKE) $(TOGETHER) $(addprefix campaign-,nightly progress jobs indexes moves coordination distance slow-reads resolver $(HANGS))
+	@$(MAKE) $(TOGETHER) $(addprefix campaign-,nightly progress jobs indexes moves coordination distance slow-reads resolver $(HANGS) $(INCIDENTS))
 
 campaign-nightly nightly-faults: FAILPOINTS := 1
 nightly-faults:
@@ -57,6 +58,7 @@ CAMPAIGN.progress := $(ONE_HISTORY) --progress --faults partition-leader --load 
 CAMPAIGN.overload := $(ONE_HISTORY) --progress --faults overload --load idle --rtt 0
 CAMPAIGN.resolver := $(ONE_HISTORY) --progress --faults slow-resolver --load idle --rtt 0
 $(foreach fault,$(HANGS),$(eval CAMPAIGN.$(fault) := $(ONE_HISTORY) --progress --faults $(fault) --load idle --rtt 0))
+$(foreach fault,$(INCIDENTS),$(eval CAMPAIGN.$(fault) := $(ONE_HISTORY) --workloads register,append,set --faults $(fault)))
 CAMPAIGN.distance := $(ONE_HISTORY) --workloads register,counter,append --faults distance,pause-leader,partition-leader,rolling-restart
 CAMPAIGN.slow-reads := $(ONE_HISTORY) --workloads idempotent,append,bank,set --faults slow-reads,kill-leader,rolling-restart
 CAMPAIGN.jobs := $(ONE_HISTORY) --workloads jobs,watch,app,half
@@ -111,6 +113,7 @@ mutants-part-%:
 mutants-operations:
 	@KVDB_RELEASED=$(KVDB_RELEASES)/kvdb-0.2 $(OPERATIONS) --find released
 	@KVDB_BIN=$(MUTANTS_BIN) $(OPERATIONS) --find mutants
+	@(KVDB_BIN=$(MUTANTS_BIN) KVDB_MUTANT=any-token-calls $(NEXTEST) --test cluster script_tokens 2>&1 || true) | grep 'unlisted by GET'
 
 .PHONY: simulate
 simulate: C := replica

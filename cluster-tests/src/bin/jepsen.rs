@@ -191,9 +191,11 @@ fn list() -> ExitCode {
         .iter()
         .chain(&campaign::OWN_RECORD)
         .for_each(|name| campaign::print_line(&format!("  {name}")));
-    for (title, kinds) in
-        [("faults:", nemesis::kinds()), ("faults with --progress:", nemesis::held_kinds())]
-    {
+    for (title, kinds) in [
+        ("faults:", nemesis::kinds()),
+        ("faults with --progress:", nemesis::held_kinds()),
+        ("incidents:", nemesis::INCIDENTS.iter().collect()),
+    ] {
         campaign::print_line(title);
         for kind in kinds {
             campaign::print_line(&format!("  {:24} {}", kind.name, kind.about));

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use super::audited::Audited;
 use super::cache::{CACHE, CachedReads};
 use super::coordination::Coordination;
+use super::health::Health;
 use super::jobs::{self, JOBS, Jobs};
 use super::live::{LIVE, LiveQueries};
 use super::moves::Moves;
@@ -54,6 +55,7 @@ const REJOIN: Duration = Duration::from_secs(20);
 struct LiveHistory {
     testbed: Testbed,
     clients: Clients,
+    health: Health,
     cache: Option<CachedReads>,
     coordination: Coordination,
     audited: Vec<Audited>,
@@ -244,9 +246,7 @@ impl LiveHistory {
         for name in &workloads {
             workload::setup(&cluster, name, first).await?;
         }
-        if plan.progress.is_some() {
-            workload::setup(&cluster, observer::BUCKET, first).await?;
-        }
+        workload::setup(&cluster, observer::BUCKET, first).await?;
         let jobs = if has(JOBS) {
             Some(Jobs::start(&cluster, first, isolation, plan.time).await?)
         } else {
@@ -273,6 +273,7 @@ impl LiveHistory {
         let rng = fastrand::Rng::with_seed(plan.seed ^ 0xfa17);
         let testbed = Testbed { cluster, lab, rng, last_id: plan.nodes, troubles: Vec::new() };
         Ok(LiveHistory {
+            health: Health::start(nodes(&testbed.cluster)),
             testbed,
             clients,
             cache,
@@ -425,6 +426,7 @@ impl LiveHistory {
 
     fn set_nodes(&self) {
         self.clients.set_nodes(nodes(&self.testbed.cluster));
+        self.health.nodes.send_replace(nodes(&self.testbed.cluster));
         self.cache.iter().for_each(|cache| cache.set_nodes(&self.testbed.cluster));
         self.coordination.set_nodes(&self.testbed.cluster);
         self.moves.iter().for_each(|moves| moves.set_nodes(&self.testbed.cluster));
@@ -436,8 +438,14 @@ impl LiveHistory {
 
     async fn install(&mut self, kind: &str, mut fault: Box<dyn Fault>) -> (usize, Box<dyn Fault>) {
         let began = micros(self.began.elapsed());
-        let installed = tokio::time::timeout(INSTALL, fault.install(&mut self.testbed)).await;
-        let confirmed = installed.unwrap_or_else(|_| Err(format!("not there after {INSTALL:?}")));
+        // An incident includes the cluster's reaction and the repair.
+        let limit = if nemesis::INCIDENTS.iter().any(|own| own.name == kind) {
+            10 * INSTALL
+        } else {
+            INSTALL
+        };
+        let installed = tokio::time::timeout(limit, fault.install(&mut self.testbed)).await;
+        let confirmed = installed.unwrap_or_else(|_| Err(format!("not there after {limit:?}")));
         self.faults.push(FaultRecord {
             kind: kind.to_owned(),
             what: fault.to_string(),
@@ -476,6 +484,7 @@ async fn finish(live: LiveHistory, run: &mut Run) {
     let LiveHistory {
         mut testbed,
         clients,
+        health,
         cache,
         coordination,
         audited,
@@ -495,6 +504,7 @@ async fn finish(live: LiveHistory, run: &mut Run) {
     if let Some(moves) = moves {
         run.verdicts.push(moves.finish(&testbed.cluster).await);
     }
+    run.verdicts.extend(health.finish().await);
     run.operations = clients.stop().await;
     run.verdicts.extend(coordination.finish(&testbed.cluster).await);
     if let Some(cache) = cache {

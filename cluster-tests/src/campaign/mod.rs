@@ -8,6 +8,7 @@
 mod audited;
 mod cache;
 mod coordination;
+mod health;
 mod history;
 mod indexes;
 mod jobs;

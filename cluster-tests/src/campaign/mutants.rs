@@ -77,6 +77,8 @@ const MUTANTS: &[MutantRow] = &[
     ("queue-accepts-old-receipt", "queue counter", "", "queue"),
     ("queue-defer-uses-attempt", "queue counter", "", "queue"),
     ("queue-count-keeps-job", "queue counter", "", "queue"),
+    ("divergence-ignored", "counter", "rollback", "incident"),
+    ("always-healthy", "counter", "outage", "health"),
     ("joint-left", "counter", "abort-joint", "members"),
     ("watch-skips-event", "watch counter", "", "watch"),
     ("watch-repeats-event", "watch counter", "", "watch"),
@@ -88,7 +90,8 @@ const FORCED: [&str; 1] = ["joint-left"];
 const FORCED_LIMIT: Duration = Duration::from_secs(180);
 
 /// The checks that report a trouble instead of a verdict, each with the words of that trouble.
-const TROUBLES: [(&str, &str); 6] = [
+const TROUBLES: [(&str, &str); 7] = [
+    ("incident", nemesis::MISHANDLED),
     ("panic", " panicked: "),
     ("start", " had ended by itself"),
     ("answers", "unexpected: 418"),
@@ -198,7 +201,12 @@ fn plan(settings: &Settings, &(mutant, workloads, faults, _): &MutantRow, number
         workloads: workloads.split(' ').map(str::to_owned).collect(),
         clients: CLIENTS,
         rate: settings.rate,
-        kinds: nemesis::kinds().into_iter().chain(nemesis::LASTING).filter(named).collect(),
+        kinds: nemesis::kinds()
+            .into_iter()
+            .chain(nemesis::LASTING)
+            .chain(nemesis::INCIDENTS)
+            .filter(named)
+            .collect(),
         knobs: Knobs::Tiny,
         flags: plan::knobs(&mut rng),
         mutant: Some(mutant.to_owned()),
@@ -240,6 +248,8 @@ mod tests {
         let unit_tests = [
             "src/engine/eval/tests/golden.rs",
             "src/engine/eval/tests/call_cache.rs",
+            "src/replica/raft/simulation/mod.rs",
+            ".ci/make/faults.mk",
             "src/core/kv/transaction/derived/rank_cache.rs",
         ]
         .map(|path| std::fs::read_to_string(checkout.join(path)).unwrap())
@@ -248,7 +258,8 @@ mod tests {
             let (variant, name) = line.trim().strip_suffix("\",")?.split_once(" = \"")?;
             // The simulation of moves lists the variants that it must catch, one per line.
             let is_simulated = simulation.lines().any(|line| line.trim() == format!("{variant},"));
-            let has_unit_test = unit_tests.contains(&format!("Mutant::{variant}"));
+            let has_unit_test =
+                unit_tests.contains(&format!("Mutant::{variant}")) || unit_tests.contains(name);
             (is_known(name) || !is_simulated && !has_unit_test).then(|| name.to_owned())
         };
         let mut planted: Vec<String> = source.lines().filter_map(arm).collect();

@@ -39,6 +39,8 @@ mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use serializable::elle_history;
+
 use crate::history::{Action, Dump, Ending, FaultRecord, Finding, Operation, Outcome, Response};
 use crate::history::{Resolution, Verdict};
 

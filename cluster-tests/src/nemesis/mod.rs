@@ -20,6 +20,7 @@ mod crash;
 mod delay;
 mod disk;
 mod failpoints;
+mod incidents;
 mod membership;
 mod network;
 mod node;
@@ -41,6 +42,8 @@ use crate::lab::{Lab, Needs};
 pub use corruption::outcome as corruption_outcome;
 pub(crate) use delay::distance;
 pub(crate) use failpoints::{LEFT_JOINT, STALE_CONFIRMATION, UNSYNCED_ACK};
+pub use incidents::INCIDENTS;
+pub(crate) use incidents::MISHANDLED;
 pub(crate) use pressure::{LASTING, PRESSURES, SLOW_RESOLVER};
 pub(crate) use requests::leader as leader_status;
 
@@ -149,7 +152,7 @@ pub fn named(names: &[String]) -> Result<Vec<&'static Kind>, String> {
         all.retain(|kind| kind.needs != Needs::Failpoints || crate::process::has_failpoints());
         return Ok(all);
     }
-    all.extend(LASTING);
+    all.extend(LASTING.iter().chain(INCIDENTS));
     select(&all, names)
 }
 

@@ -32,6 +32,9 @@ pub fn write_run(dir: &Path, run: &Run) -> io::Result<PathBuf> {
         history.write_all(b"\n")?;
     }
     history.into_inner().map_err(io::IntoInnerError::into_error)?;
+    if let Some(edn) = crate::check::elle_history(run) {
+        fs::write(dir.join("append.edn"), edn)?;
+    }
     let mut rest = serde_json::to_string_pretty(&without_operations(run))?;
     rest.push('\n');
     fs::write(dir.join(RUN), rest)?;
