@@ -236,6 +236,32 @@ async fn restart_and_resync(scenario: &Scenario, cluster: &mut Cluster, node: u6
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn replicas_that_differ_show_in_health_whether_idle_or_busy_ci() {
+    for is_busy in [false, true] {
+        let scenario = Scenario::begin("replicas-differ");
+        let mut cluster = Launch::of(3).start(&scenario).await;
+        cluster.create_bucket(1, BUCKET, "").await;
+        let put = |cluster: &Cluster, key: &str| {
+            cluster.http.put(cluster.at(1, &format!("/{BUCKET}/{key}")), key).must(PATIENCE)
+        };
+        put(&cluster, "apples").await;
+        put(&cluster, "pears").await;
+        cluster.agree().await;
+        cluster.stop(3).await;
+        change_a_row(cluster.data(3), true);
+        cluster.restart(3);
+        until("the verdict", 2 * PATIENCE, async || {
+            if is_busy {
+                put(&cluster, "plums").await;
+            }
+            let status = cluster.http.get(cluster.at(1, "/-/cluster")).expect(200).await.text();
+            holds(status.contains("replicas_differ") && status.contains("degraded"), || status)
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_changed_row_is_found_and_mended_sized() {
     let scenario = Scenario::begin("changed-row");
     let mut cluster = Launch::of(3).start(&scenario).await;

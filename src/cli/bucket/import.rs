@@ -271,7 +271,10 @@ impl<'i> Import<'i> {
                 public.join(", ")
             ));
         }
-        if retry(async || own.app(self.bucket).await).await?.is_some() {
+        if retry(async || own.app(self.bucket).await)
+            .await?
+            .is_some_and(|app| app.config.main.is_some() || !app.files.is_empty())
+        {
             note(&format!(
                 "warning: the bucket's app is public at {}, where its `main` runs as the owner on the copied data. If \
                  the bucket is a temporary copy, push another app, or delete it when you are done",

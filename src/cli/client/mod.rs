@@ -175,7 +175,9 @@ impl Client {
             if is_quarantined { "&quarantined" } else { "" }
         );
         let agent = concat!("kvdb/", env!("CARGO_PKG_VERSION"));
-        let request = self.request(Method::GET, &path).header(http::header::USER_AGENT, agent)?;
+        let mut request =
+            self.request(Method::GET, &path).header(http::header::USER_AGENT, agent)?;
+        request.key = self.admin_key.clone().filter(|_| is_quarantined).or(request.key);
         self.transport.open(request).await.map(Chunks)
     }
 

@@ -96,7 +96,7 @@ pub(super) enum Cluster {
     },
     /// Return the buckets that were written by a clock in the future to the present.
     ///
-    /// Correct the clocks first. Expired keys stay deleted. Due, leased and repeating jobs continue from now on. Other deadlines
+    /// Correct the clocks first. Expired keys stay deleted. Work queues, retries and repeating jobs continue from now on. Other deadlines
     /// keep their dates, even if the wrong time has set them.
     #[command(after_help = "Examples:\n  kvdb cluster reset-time")]
     ResetTime,

@@ -64,8 +64,11 @@ pub(crate) async fn export(server: &Arc<ServerState>, head: &RequestHead) -> Out
     // The commands up to 0.5 send just these headers. They would report a newer format as no export at all.
     let is_old_command =
         !head.headers.contains_key(USER_AGENT) && head.header(&ACCEPT) == Some("application/json");
+    // The admin key may copy all data by a backup, which a quarantined node does not serve.
+    let credential = Some(head.credential()?)
+        .filter(|own| !(head.query.flag("quarantined") && server.node.is_admin(own)));
     let parts =
-        server.node.services().backups.export(bucket, &head.credential()?, is_old_command).await?;
+        server.node.services().backups.export(bucket, credential.as_ref(), is_old_command).await?;
     if is_old_command && server.node.group().is_strict(bucket)? {
         let remedy = "upgrade the `kvdb` command to 0.6, or accept application/jsonl";
         return Err(

@@ -27,10 +27,15 @@ impl Group {
 
     /// Takes a digest if one is due. `last` is the applied index of the round before.
     pub(super) async fn take_digest(&self, last: &mut u64) -> Next {
-        let (applied, begun) = (*self.0.raft.applied_index().borrow(), Instant::now());
+        let applied = *self.0.raft.applied_index().borrow();
         let entries = applied.saturating_sub(std::mem::replace(last, applied));
         let next = (applied + 1).next_multiple_of((ROUNDS * entries.max(1)).next_power_of_two());
         let is_idle = entries == 0 && !self.0.digests.lock().contains_key(&applied);
+        if is_idle {
+            // After a crash, a node can defend only the entries that it knows to be committed. Raft reports a failed log.
+            let _ = self.0.log.sync().await;
+        }
+        let begun = Instant::now();
         let view = self.0.raft.sample_at(next).or_else(|| is_idle.then(|| self.0.state.view()));
         let Some(view) = view else { return Next::Interval };
         let digest = move || -> Result<_> {

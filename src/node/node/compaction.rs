@@ -68,6 +68,9 @@ struct Run {
 impl Run {
     async fn erase(&self, Compact { ignore_backup }: Compact) -> Result<()> {
         let (node, group) = (&self.node, self.node.group());
+        if group.quarantine().is_some() {
+            return Err(Error::Conflict("it is quarantined: replace it".to_owned()));
+        }
         let (raft, state, (_, now)) =
             (group.raft(), group.state(), group.linearizable_view().await?);
         self.wait("the removal of expired keys", || self.is_swept(now)).await?;

@@ -211,11 +211,11 @@ impl Source for Backups {
 }
 
 impl Backups {
-    /// Exports a bucket for its owner, as lines of JSON.
+    /// Exports a bucket for its owner, as lines of JSON. Without a credential, the caller has been checked.
     pub async fn export(
         &self,
         name: &BucketName,
-        credential: &Credential,
+        credential: Option<&Credential>,
         for_old_command: bool,
     ) -> std::result::Result<PartStream, Failure> {
         let missing = || Error::not_found(Missing::Bucket, name.as_str());
@@ -227,7 +227,7 @@ impl Backups {
         let mut txn = transaction::read_only(view.clone(), bucket, now)?.ok_or_else(missing)?;
         let revision = txn.read_revision();
         let owned =
-            grant(&mut txn, credential).and_then(|grant| grant.check_owner_or(&[Role::Export]));
+            credential.map_or(Ok(()), |own| grant(&mut txn, own)?.check_owner_or(&[Role::Export]));
         owned.map_err(|error| Failure::at(revision, error))?;
         Ok(self.send_parts(move |send| export(&view, bucket, now, 0, for_old_command, send)))
     }

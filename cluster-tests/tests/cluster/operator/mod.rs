@@ -1,6 +1,8 @@
 //! Operators' procedures and mistakes that the operations campaign does not draw.
 
+mod erasure;
 mod imports;
+mod incidents;
 mod long_backups;
 mod nodes;
 mod restores;

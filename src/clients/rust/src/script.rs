@@ -25,7 +25,7 @@ impl Bucket {
         &self,
         script: &str,
         args: &[(&str, &str)],
-        options: crate::keys::ReadOptions,
+        options: &crate::keys::ReadOptions,
     ) -> Result<Response> {
         self.post_form(self.script_request(script, &options.query())?, args).await
     }

@@ -509,7 +509,7 @@ fn is_own_success(request: &Request, headers: &HeaderMap) -> bool {
     let path = &request.path_and_query;
     if request.method != Method::GET {
         headers.contains_key(paths::APPLIED)
-    } else if path.starts_with("/-/") || path.ends_with("/?export") {
+    } else if path.starts_with("/-/") || path.contains("/?export") {
         // Their bodies are checked when they are parsed.
         !text(headers, CONTENT_TYPE.as_str()).is_some_and(|media| media.starts_with("text/html"))
     } else {

@@ -234,6 +234,14 @@ impl Facts {
             return Err(format!("node {id} {EXPIRED}"));
         }
         let problems = self.problems();
+        if let Some(why) = self
+            .members
+            .iter()
+            .find(|own| own.id == id && !own.is_silent)
+            .and_then(|own| own.about.condition.quarantine.as_ref())
+        {
+            return Err(format!("it is quarantined: {why}"));
+        }
         if self.leaders(&problems, Some(id)).next().is_some() {
             return Ok(());
         }
