@@ -330,6 +330,11 @@ fn console_sample() {
 }
 
 #[test]
+fn the_example_service_and_the_trigger_recipes_work_ci() {
+    pytest("service");
+}
+
+#[test]
 fn web_sample() {
     pytest_part("web", "test_pages.py or test_tus.py");
 }

@@ -232,25 +232,7 @@ impl Push {
             .extend(removed.map(|name| {
                 format!("endpoint `{name}` is removed, so its pending jobs will fail")
             }));
-        let removed = stored
-            .config
-            .triggers
-            .keys()
-            .filter(|name| !folder.config.triggers.contains_key(*name));
-        risks.extend(
-            removed
-                .map(|name| format!("trigger `{name}` is removed, so it sees no further changes")),
-        );
-        // This is no risk to confirm, because a new question would stop scripted pushes.
-        for (name, old) in &stored.config.triggers {
-            if folder.config.triggers.get(name).is_some_and(|new| {
-                !old.prefix.starts_with(&new.prefix) || !new.on.is_superset(&old.on)
-            }) {
-                note(&format!(
-                    "warning: trigger `{name}` no longer sees all the changes that it saw before: check its `prefix` and `on`"
-                ));
-            }
-        }
+        risks.extend(trigger_risks(folder, stored));
         let scripts = client.scripts(&self.bucket).await?;
         let single = scripts
             .iter()
@@ -271,6 +253,23 @@ impl Push {
         risks.iter().for_each(|risk| note(&format!("warning: {risk}")));
         if risks.is_empty() || self.yes { Ok(()) } else { confirm("Push anyway?") }
     }
+}
+
+fn trigger_risks(folder: &Folder, stored: &AppInfo) -> Vec<String> {
+    let mut risks = Vec::new();
+    for (name, old) in &stored.config.triggers {
+        match folder.config.triggers.get(name) {
+            None => {
+                risks.push(format!("trigger `{name}` is removed, so it sees no further changes"))
+            }
+            Some(new) if old.prefix.starts_with(&new.prefix) && new.on.is_superset(&old.on) => {}
+            // This is no risk to confirm, because a new question would stop scripted pushes.
+            Some(_) => note(&format!(
+                "warning: trigger `{name}` no longer sees all the changes that it saw before: check its `prefix` and `on`"
+            )),
+        }
+    }
+    risks
 }
 
 fn script_risks(folder: &Folder, stored: &AppInfo, scripts: &[ScriptInfo]) -> Vec<String> {

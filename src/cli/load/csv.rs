@@ -158,7 +158,11 @@ fn find_start(opening: &[u8], layout: &Layout, sink: &mut dyn Sink) -> Result<St
             } else if layout.numbers_rows() {
                 filled(line, *delimiter) > 1
             } else {
-                position(&names, layout.key_field()).is_some()
+                let typed = super::template::split_type(layout.key_field()).map(|(name, _)| name);
+                typed
+                    .into_iter()
+                    .chain([layout.key_field()])
+                    .any(|name| position(&names, name).is_some())
             };
             cells.len() > 1 && has_key && !is_hint
         };

@@ -68,13 +68,16 @@ impl Template {
     }
 }
 
+pub(super) fn split_type(name: &str) -> Option<(&str, &str)> {
+    name.rsplit_once(':').filter(|(_, kind)| matches!(*kind, "integer" | "string"))
+}
+
 /// Formats `{NAME:integer}` or `{NAME:string}` as `kvdb.key` does. A field that has this whole name comes first.
 fn typed(
     name: &str,
     field: impl Fn(&str) -> Result<String, String>,
 ) -> Option<Result<String, String>> {
-    let (name, kind) =
-        name.rsplit_once(':').filter(|(_, kind)| matches!(*kind, "integer" | "string"))?;
+    let (name, kind) = split_type(name)?;
     Some(field(name).and_then(|text| {
         let mut part = Vec::new();
         match (kind, text.trim().parse::<i64>()) {

@@ -83,3 +83,20 @@ async fn restores_and_imports_have_the_app() {
     shop.cluster.ready().await;
     check_whole(&shop.cluster, 1).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_script_finds_the_keys_of_a_typed_template() {
+    let shop = Shop::start("typed-template", Launch::of(1)).await;
+    shop.write("rows.csv", "n,name\n7,a:b\n");
+    shop.write("rows.jsonl", r#"{"n": 12, "name": "7"}"#);
+    for file in ["rows.csv", "rows.jsonl"] {
+        shop.ok(&format!(
+            "load shop {file} --key-template row:{{n:integer}}:{{name:string}} --value-field n"
+        ));
+    }
+    shop.push_main(
+        "kvdb.print(kvdb.get(kvdb.key('row', 7, 'a:b')) + kvdb.get(kvdb.key('row', 12, '7')))",
+    )
+    .await;
+    assert_eq!(shop.post("").await.text(), "19");
+}

@@ -132,3 +132,14 @@ async fn following_prints_each_line_once_across_a_restart_and_names_gaps() {
 
     assert!(gap["kind"] == "gap" && dropped + rest.len() == 1600, "{gap} and {}", rest.len());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rejected_input_is_logged_once_without_its_value() {
+    let shop = Shop::start("logs-input", Launch::of(1)).await;
+    shop.push_main("kvdb.input({seats = 'integer'})").await;
+    for _ in 0..3 {
+        shop.request("POST /~shop/?seats=private").expect(400).await;
+    }
+    let log = shop.ok("logs shop").stdout;
+    assert!(log.matches("seats").count() == 1 && !log.contains("private"), "{log}");
+}

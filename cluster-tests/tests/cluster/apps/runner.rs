@@ -187,7 +187,7 @@ async fn watch_reruns_and_an_interrupt_cleans_up() {
 #[test]
 fn the_example_apps_pass_their_tests() {
     let project = Project::new("test-examples");
-    for name in ["board", "conduit", "rooms", "tracker", "wholesale"] {
+    for name in ["board", "conduit", "rooms", "seats/db", "tracker", "wholesale"] {
         let example = Scenario::checkout().join("deploy/examples").join(name);
         for command in ["check", "test"] {
             let output = CliOutput::of(project.command(command).arg(&example));

@@ -46,6 +46,8 @@ async fn the_tools_run_triggers_and_copies_carry_them_without_firing() {
     shop.ok("pull shop pulled");
     shop.ok("push shop pulled");
     shop.fails("set shop user:4 bad", "user:4 is bad");
+    shop.write("app/app.toml", "[triggers.users]\nprefix = 'user:1'\nscript = 'check'\n");
+    assert!(shop.ok("push shop app").stderr.contains("no longer sees all the changes"));
     shop.write("app/app.toml", "");
     shop.fails("push shop app", "trigger `users` is removed");
 }
@@ -86,4 +88,21 @@ async fn a_looping_trigger_is_reported_and_a_push_replaces_it() {
     })
     .await;
     shop.cluster.agree().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_prefix_deletion_takes_smaller_pages_if_its_trigger_writes_too_much() {
+    let shop = shop("trigger-pages", Launch::of(1)).await;
+    shop.write("rows.csv", format!("a,b\n{}", "1,2\n".repeat(20)));
+    shop.ok("load shop rows.csv --key-template user:{#}");
+    shop.write(
+        "app/scripts/check.luau",
+        "for c in kvdb.changes() do kvdb.set('old' .. c.key, ('x'):rep(9e5)) end",
+    );
+    shop.ok("push shop app");
+    shop.ok("delete shop --prefix user: --yes");
+    assert_eq!(
+        shop.ok("list shop").stdout.lines().map(|key| &key[..3]).collect::<Vec<_>>(),
+        ["old"; 20]
+    );
 }

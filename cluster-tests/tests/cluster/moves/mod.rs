@@ -9,6 +9,7 @@ mod interruptions;
 mod load;
 mod mistakes;
 mod printed;
+mod script_tokens;
 mod strict;
 mod transparency;
 mod unfinished;

@@ -294,8 +294,8 @@ fn a_trigger_sees_net_changes() {
         (0, "kvdb.set('c:2', 1) kvdb.delete('c:2') kvdb.delete('c:3')", &[]),
         (0, "kvdb.delete('c:1') kvdb.set('c:1', 1)", &["set c:1 1 1"]),
         (0, "kvdb.expire('c:1', 9)", &["set c:1 1 1"]),
-        (5000, "kvdb.set('c:1', 2)", &["expire c:1 1 nil", "set c:1 nil 2"]),
-        (5000, "kvdb.delete('c:1')", &["expire c:1 1 nil"]),
+        (5000, "kvdb.set('c:1', 2)", &["expire c:1 1 nil nil", "set c:1 nil 2"]),
+        (5000, "kvdb.delete('c:1')", &["expire c:1 1 nil nil"]),
     ] {
         assert_eq!(feed_after(wait, source), changes, "{source}");
     }

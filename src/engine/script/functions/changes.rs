@@ -18,7 +18,7 @@ pub(super) fn register(lua: &Lua, host: &Rc<Host>, kvdb: &Table) -> mlua::Result
         if host.session()?.kind.trigger().is_none() {
             return Err(raise(
                 lua,
-                "`kvdb.changes` works only in a trigger: declare this script under [triggers] in app.toml, and write a key",
+                "`kvdb.changes` works only in a trigger: write a key that this script's entry under [triggers] in app.toml covers",
             ));
         }
         next.bind(lua.create_sequence_from([0])?)

@@ -92,6 +92,7 @@ keep(kvdb.html.escape(s), kvdb.base64.encode_url(s), kvdb.equal(s, s))
 
 local key = kvdb.key("r", i, (":"):rep(n))
 kvdb.json.set(key, { kvdb.json.array({}), table.create(n, key) }, { ttl = n }) keep(kvdb.json.get(key))
+keep(kvdb.json.list(key)) keep(kvdb.key_parts(key))
 
 kvdb.serve({ ["POST /:first/*rest"] = function(p) keep(p, p.rest) end, ["GET /" .. i] = keep })
 

@@ -65,6 +65,8 @@ fn bucket(default_ttl: u64, input: &'static str) -> World {
     }
     add_index(&mut world, "scores", r#"{"prefix":"player:","fields":["score"],"counted":true}"#);
     world.request.body = input.into();
+    world.request.headers =
+        [("content-type".into(), "application/x-www-form-urlencoded".into())].into();
     input
         .split('&')
         .filter_map(|pair| pair.split_once('='))

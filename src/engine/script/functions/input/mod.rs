@@ -112,9 +112,9 @@ impl Sources {
         };
         let is_read = body.is_empty()
             || is_json
-            || is_form
+            || is_form && body.contains(&b'=')
             || is_line
-            || media == "multipart/form-data" && request.app.is_some();
+            || media == "multipart/form-data";
         Ok(Sources {
             unread: (!is_read).then_some(media),
             request: Some(request),
