@@ -95,6 +95,12 @@ fn hint(lua: &Lua, message: &str, code: &str) -> Option<String> {
     {
         Some(format!("`{name}` is nil, use `kvdb.var.NAME` for the arguments of a call"))
     } else if message == "attempt to modify a readonly table" {
+        let assigns = |next: &str| next.starts_with('=') && !next.starts_with("==");
+        if names(code).any(|(name, next)| name == "kvdb.scope" && assigns(next)) {
+            return Some(
+                "assign `kvdb.scope.prefix` and `kvdb.scope.permissions` separately".to_owned(),
+            );
+        }
         let mut tables = names(code).filter_map(|(name, _)| name.split(['.', ':']).next());
         let library = tables.find(|name| is_library(name) || *name == "kvdb")?;
         Some(format!("`{library}` is frozen, because all calls share it; use a local function"))

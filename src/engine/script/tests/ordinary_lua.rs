@@ -43,6 +43,7 @@ fn a_message_names_the_cause_and_the_replacement() {
         ("local a <const> = 1", "no attributes"),
         ("function table.extend() end", "`table` is frozen"),
         ("string.trim = print", "`string` is frozen"),
+        ("kvdb.scope = {prefix = 'a'}", "assign `kvdb.scope.prefix`"),
         ("struct.pack('i', 1)", "use `string.pack`"),
         ("load('return 1')", "cannot compile code"),
         ("print(package.config:sub(1, 1))", "no search paths"),
