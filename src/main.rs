@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 /// Also replaces `malloc`, for RocksDB's memory and Luau's. With the system's, a loaded leader spends a fifth of its time in
 /// it.
+#[cfg(target_os = "linux")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
@@ -11,6 +12,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 /// requests takes. Refilling the cache then costs a fifth of the allocator's time. For the same reason, the cache holds a
 /// whole batch of larger objects, such as the futures of requests. Without its background threads, an idle node never returns
 /// memory. Each arena holds some memory, and by default there are four for each core.
+#[cfg(target_os = "linux")]
 #[expect(unsafe_code, reason = "jemalloc finds its options by this name")]
 #[unsafe(export_name = "malloc_conf")]
 static ALLOCATOR_OPTIONS: &[u8; 90] =

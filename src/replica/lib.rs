@@ -2,6 +2,8 @@
 //!
 //! A module imports only from the groups of modules above it.
 
+pub mod platform;
+
 pub mod dns;
 pub mod metrics;
 pub mod storage;

@@ -176,7 +176,7 @@ fn describe_node() {
     );
     describe_gauge!("kvdb_node_ready", "1 if clients may send requests to the node, else 0.");
     describe_gauge!("kvdb_build_info", "Always 1; the label has the version of the binary.");
-    metrics_process::Collector::default().describe();
+    crate::platform::describe_process_metrics();
 }
 
 /// The recorded metrics as text; empty if [`install`] was not called.
@@ -488,7 +488,7 @@ pub fn observe_node(figures: &NodeFigures) {
 
 /// Records memory, files, threads and processor time of the process.
 pub fn observe_process() {
-    metrics_process::Collector::default().collect();
+    crate::platform::collect_process_metrics();
 }
 
 /// Records the age of the backup and of its last verification in seconds, and whether that failed.

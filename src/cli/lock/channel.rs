@@ -6,14 +6,16 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use rustix::io::{FdFlags, fcntl_setfd};
-use rustix::time::{ClockId, clock_gettime};
+use rustix::time::clock_gettime;
+
+use super::platform::BOOT_CLOCK;
 
 /// Both processes poll, because a timer would not count a suspension. It is far below the margin of the shortest lease.
 pub(super) const POLL: Duration = Duration::from_millis(20);
 
 /// The time since boot, including suspensions.
 pub(super) fn now() -> Duration {
-    let time = clock_gettime(ClockId::Boottime);
+    let time = clock_gettime(BOOT_CLOCK);
     Duration::new(time.tv_sec.unsigned_abs(), time.tv_nsec as u32)
 }
 

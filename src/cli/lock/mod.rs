@@ -6,6 +6,7 @@
 
 mod channel;
 mod period;
+mod platform;
 mod signals;
 mod supervisor;
 mod tree;
@@ -86,6 +87,9 @@ pub(super) struct Lock {
 
 impl Lock {
     pub(super) fn run(self, connection: &Connection) -> Result<ExitCode, CliError> {
+        if !platform::IS_SUPPORTED {
+            return Err(CliError::Other("`kvdb lock` needs Linux".to_owned()));
+        }
         signals::catch();
         if let Some(descriptor) = self.supervise {
             let code = supervisor::run(descriptor, &self.command, Duration::from_secs(self.ttl));
@@ -172,7 +176,7 @@ impl Lock {
         let deadline = || Message::Deadline(now() + lease.remaining());
         let (channel, other_end) = Channel::pair()?;
         channel.send(deadline());
-        tree::adopt_orphans()?;
+        platform::adopt_orphans()?;
         let mut supervisor = self.spawn_supervisor(lease.token(), other_end.as_raw_fd())?;
         drop(other_end);
         loop {

@@ -34,7 +34,7 @@ pub(super) fn catch() {
 
 extern "C" fn handle(signal: c_int, info: *mut libc::siginfo_t, _: *mut c_void) {
     // SAFETY: with `SA_SIGINFO`, the kernel passes a valid pointer.
-    let is_from_kernel = unsafe { (*info).si_code } == libc::SI_KERNEL;
+    let is_from_kernel = unsafe { (*info).si_code } == super::platform::SI_KERNEL;
     // A hangup may reach only the leader of the session.
     let pending = if is_from_kernel && signal != libc::SIGHUP { &TYPED } else { &SENT };
     pending.fetch_or(1 << signal, Ordering::Relaxed);

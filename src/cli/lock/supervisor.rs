@@ -7,10 +7,10 @@ use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, WaitOptions, set_parent_process_death_signal, setpgid, wait};
+use rustix::process::{Pid, Signal, WaitOptions, setpgid, wait};
 
 use super::channel::{Channel, Message, POLL, now};
-use super::tree;
+use super::{platform, tree};
 use crate::cli::terminal::io::note;
 
 /// The exit code if the lock was lost.
@@ -35,7 +35,7 @@ pub(super) fn run(descriptor: i32, command: &[OsString], ttl: Duration) -> io::R
         channel.send(Message::Lost);
         return Ok(LOST);
     }
-    tree::adopt_orphans()?;
+    platform::adopt_orphans()?;
     let (program, arguments) = command.split_first().ok_or(ErrorKind::InvalidInput)?;
     match spawn(program, arguments) {
         Ok(child) => {
@@ -54,11 +54,9 @@ pub(super) fn run(descriptor: i32, command: &[OsString], ttl: Duration) -> io::R
 fn spawn(program: &OsString, arguments: &[OsString]) -> io::Result<Pid> {
     let mut command = Command::new(program);
     command.args(arguments);
-    // SAFETY: the closure makes one system call. It covers the case that both `kvdb` processes are killed at once.
+    // SAFETY: the function makes one system call. It covers the case that both `kvdb` processes are killed at once.
     unsafe {
-        command.pre_exec(|| {
-            set_parent_process_death_signal(Some(Signal::KILL)).map_err(io::Error::from)
-        });
+        command.pre_exec(platform::die_with_parent);
     }
     command.spawn().map(|child| Pid::from_child(&child))
 }

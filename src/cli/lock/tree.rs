@@ -1,18 +1,13 @@
 //! Finds and signals all descendants of this process. A process group would miss daemons, and cost the command its terminal.
 
-use std::{fs, io, thread};
+use std::{fs, thread};
 
-use rustix::process::{Pid, Signal, getpid, kill_process, set_child_subreaper};
+use rustix::process::{Pid, Signal, getpid, kill_process};
 
 use super::channel::POLL;
 
 /// A process of another user, or one that waits for a disk, may survive any number of rounds.
 const KILL_ROUNDS_MAX: usize = 50;
-
-/// Keeps a process whose parent exits among the descendants.
-pub(super) fn adopt_orphans() -> io::Result<()> {
-    set_child_subreaper(Some(getpid())).map_err(io::Error::from)
-}
 
 /// Returns the descendants that have not exited, without the `spared` ones and their own.
 pub(super) fn descendants(spared: &[i32]) -> Vec<i32> {

@@ -476,7 +476,7 @@ async fn before_end<T>(open: &mut watch::Receiver<()>, work: impl Future<Output 
 
 fn set_options(stream: &TcpStream) {
     // Without this, an answer to a machine that is gone is repeated for a quarter of an hour.
-    let vanished = SockRef::from(stream).set_tcp_user_timeout(Some(WRITE_TIME));
+    let vanished = kvdb_replica::platform::set_tcp_user_timeout(stream, WRITE_TIME);
     if let Err(error) = stream.set_nodelay(true).and(vanished) {
         tracing::debug!(target: LOG, %error, "options of a connection");
     }

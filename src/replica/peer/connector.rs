@@ -19,6 +19,7 @@ use super::addresses::Addresses;
 use super::identity::PeerIdentity;
 use super::link::{Link, Tcp};
 use super::member::NodeId;
+use crate::platform::with_tcp_user_timeout;
 use crate::tls::{self, Keys, node_host, node_id};
 
 /// Time to open a connection. A call that fails after it was never sent.
@@ -79,12 +80,11 @@ impl Connector {
 
     fn build_client(&self, idle_max: usize, probe_timeout: Duration) -> Result<Client> {
         let tls = self.tls.as_ref().map_or_else(tls::without_tls, tls::peer_client)?;
-        Client::builder()
+        with_tcp_user_timeout(Client::builder(), UNACKNOWLEDGED_MAX)
             .tls_backend_preconfigured(tls)
             .http2_prior_knowledge()
             .http2_keep_alive_interval(KEEP_ALIVE)
             .http2_keep_alive_timeout(probe_timeout)
-            .tcp_user_timeout(UNACKNOWLEDGED_MAX)
             .http2_initial_stream_window_size(WINDOW_BYTES)
             .http2_initial_connection_window_size(2 * WINDOW_BYTES)
             .connect_timeout(CONNECT_TIMEOUT)

@@ -186,7 +186,7 @@ fn set_options(stream: &TcpStream) {
     let second = Duration::from_secs(1);
     let probes = TcpKeepalive::new().with_time(5 * second).with_interval(2 * second);
     let _ = SockRef::from(stream).set_tcp_keepalive(&probes.with_retries(3));
-    let _ = SockRef::from(stream).set_tcp_user_timeout(Some(SILENCE_MAX));
+    let _ = crate::platform::set_tcp_user_timeout(stream, SILENCE_MAX);
 }
 
 /// Lets only requests through that are signed with the cluster secret, before any of their bodies is read.
@@ -253,6 +253,7 @@ mod tests {
     const CANCELLED: usize = 300;
 
     #[tokio::test]
+    #[cfg(target_os = "linux")]
     async fn a_peer_that_vanishes_is_noticed_while_something_is_unacknowledged() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let _peer = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();

@@ -448,6 +448,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
     fn compactions_have_a_lower_priority_than_flushes() {
         use rustix::process::{Pid, getpriority_process};
         let dir = tempfile::tempdir().unwrap();

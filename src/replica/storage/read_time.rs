@@ -18,6 +18,7 @@ use bytes::Bytes;
 use rocksdb::{DBPinnableSlice, ErrorKind, ReadOptions, ReadTier};
 
 use super::threads::run_blocking;
+use crate::platform::times_blocked;
 
 /// The weight of the newest read in the average is one in so many.
 const READS: u64 = 32;
@@ -115,22 +116,12 @@ impl ReadTime {
     }
 }
 
-/// The voluntary context switches of this thread.
-#[expect(unsafe_code, reason = "rustix has no `getrusage`")]
-fn times_blocked() -> libc::c_long {
-    // SAFETY: the structure holds only integers, and the call writes nothing else.
-    unsafe {
-        let mut usage = std::mem::zeroed();
-        libc::getrusage(libc::RUSAGE_THREAD, &raw mut usage);
-        usage.ru_nvcsw
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
     fn only_reads_that_block_make_the_disk_slow_until_many_were_fast() {
         let time = ReadTime::default();
         for _ in 0..5 {

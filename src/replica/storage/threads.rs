@@ -94,7 +94,7 @@ pub(super) fn start_compaction_thread() {
 /// Lowers the priority of this thread, relative to that of the process. It cannot be raised again.
 pub fn lower_priority(nice: i32) {
     // Some containers do not allow it. The thread then runs with normal priority.
-    if let Err(error) = rustix::process::nice(nice) {
+    if let Err(error) = crate::platform::nice_thread(nice) {
         tracing::debug!(target: "kvdb::storage::threads", %error, "a thread keeps its priority");
     }
 }
@@ -104,8 +104,10 @@ pub fn lower_priority(nice: i32) {
 pub fn open_files_max() -> usize {
     static MAX: LazyLock<usize> = LazyLock::new(|| {
         let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-        let raised = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
-        let allowed = if raised.is_ok() { maximum } else { current };
+        // Only macOS reports no hard limit, and it may reject more than its `OPEN_MAX`.
+        let wanted = maximum.or(current.max(Some(10_240)));
+        let raised = setrlimit(Resource::Nofile, Rlimit { current: wanted, maximum });
+        let allowed = if raised.is_ok() { wanted } else { current };
         allowed.map_or(usize::MAX, |files| usize::try_from(files).unwrap_or(usize::MAX))
     });
     *MAX

@@ -156,6 +156,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
     fn threads_with_long_work_are_niced_and_others_never() {
         let usual = niceness();
         let nicer = (usual + NICE).min(19);

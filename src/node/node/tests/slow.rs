@@ -46,6 +46,7 @@ fn niceness() -> Vec<i32> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 async fn long_scripts_run_on_niced_threads_and_their_bucket_stays_in_order() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(&dir, 1).await.remove(0);
