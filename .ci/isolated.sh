@@ -4,9 +4,10 @@
 #
 # usage: .ci/isolated.sh COMMAND [ARGUMENT...]
 set -euo pipefail
+shopt -s nocasematch
 
 for name in $(compgen -e); do
-    case "${name^^}" in
+    case "$name" in
         # Settings of the tests themselves. KVDB_DISK_RESERVE_BYTES is an option of a node, so it is not here.
         KVDB_BIN | KVDB_CACHE | KVDB_TOOLS | KVDB_RELEASES | KVDB_RELEASED | KVDB_RELEASED_FAST) ;;
         KVDB_SKIPS | KVDB_NO_SKIPS | KVDB_DISK_MIB | KVDB_DISK_ROUNDS | KVDB_TEST_*) ;;

@@ -52,7 +52,20 @@ else
 fi
 heading() { printf '\n%s\n' "$(tint 1 "== $*")"; }
 
-now_ms() { local micros=${EPOCHREALTIME/[.,]/}; echo $((micros / 1000)); }
+# --- Platforms
+
+# macOS has bash 3.2, and neither /proc nor the tools of util-linux.
+if [[ $OSTYPE == darwin* ]]; then
+    now_ms() { perl -MTime::HiRes=time -e 'print int(time() * 1000)'; }
+    try_lock() { perl -MFcntl=:flock -e 'flock(STDIN, LOCK_EX | LOCK_NB) or exit 1' <&"$1"; }
+    command_line() { ps -ww -o command= -p "$1"; }
+    setsid=(perl -MPOSIX -e 'setsid(); exec @ARGV')
+else
+    now_ms() { local micros=${EPOCHREALTIME/[.,]/}; echo $((micros / 1000)); }
+    try_lock() { flock -n "$1"; }
+    command_line() { tr '\0' ' ' <"/proc/$1/cmdline"; }
+    setsid=(setsid)
+fi
 
 # --- Directory and ports
 
@@ -103,8 +116,8 @@ choose_tls() {
 # Takes a lock, so that only one script at a time uses a cluster. Nodes do not inherit it.
 take_turn() {
     mkdir -p "$dir"
-    exec 9>"$dir.lock"
-    flock -n 9 || die "another \`make ${1:-cluster}\` of this checkout is running"
+    exec 9<>"$dir.lock"
+    try_lock 9 || die "another \`make ${1:-cluster}\` of this checkout is running"
 }
 
 # --- Processes
@@ -112,8 +125,8 @@ take_turn() {
 # Prints the process id of a node; fails if the node is not running, or if another process has that id now.
 pid_of() {
     local pid line
-    pid=$(cat "$dir/n$1.pid" 2>/dev/null) && [ -r "/proc/$pid/cmdline" ] || return 1
-    line=$(tr '\0' ' ' 2>/dev/null <"/proc/$pid/cmdline") || return 1
+    pid=$(cat "$dir/n$1.pid" 2>/dev/null) || return 1
+    line=$(command_line "$pid" 2>/dev/null) || return 1
     [[ $line == *"--data $PWD/$dir/n$1 "* ]] && echo "$pid"
 }
 
@@ -130,16 +143,16 @@ need_binary() {
 }
 
 start_node() {
-    local n=$1 flags=()
+    local n=$1 flags=(--join "$join" --log "$filter")
     if [ -n "$ca" ]; then
         # `ask` follows no redirect to https: one example has one to another machine.
-        flags=(--tls-cert "$dir/certs/node-$n.pem" --tls-key "$dir/certs/node-$n.key" --peer-tls-ca "$ca"
+        flags+=(--tls-cert "$dir/certs/node-$n.pem" --tls-key "$dir/certs/node-$n.key" --peer-tls-ca "$ca"
             --script-routing forward)
     fi
     NO_COLOR=1 KVDB_CLUSTER_SECRET=local KVDB_ADMIN_KEY=$admin_key \
-        setsid "$bin" start --node-id "$n" --data "$PWD/$dir/n$n" \
+        "${setsid[@]}" "$bin" start --node-id "$n" --data "$PWD/$dir/n$n" \
         --listen "127.0.0.1:$((client_base + n))" --peer-listen "127.0.0.1:$((peer_base + n))" \
-        --join "$join" --log "$filter" "${flags[@]}" </dev/null >>"$(log "$n")" 2>&1 9>&- &
+        "${flags[@]}" </dev/null >>"$(log "$n")" 2>&1 9>&- &
     local pid=$!
     disown
     echo "$pid" >"$dir/n$n.pid"
@@ -237,7 +250,7 @@ call() {
     body=${body%$'\n'}
     location=""
     # After redirects there are several answers; the last one counts.
-    case "$status" in 3*) location=$(sed -n 's/^[Ll]ocation: \([^\r]*\).*/\1/p' "$dir/headers" | tail -n 1) ;; esac
+    case "$status" in 3*) location=$(sed -n 's/^[Ll]ocation: \([^[:cntrl:]]*\).*/\1/p' "$dir/headers" | tail -n 1) ;; esac
 }
 
 # Prints a note from the first lines of an example: `upload` or `try`, each with a query.
@@ -339,7 +352,7 @@ end_up() {
     stop_nodes || true
     # The last lines of the logs.
     sleep 1.2
-    kill "${followers[@]}" 2>/dev/null || true
+    kill ${followers[@]+"${followers[@]}"} 2>/dev/null || true
     say "stopped; the data stays in $dir (make clean deletes it)"
     exit 0
 }
@@ -357,7 +370,7 @@ up() {
     ln -sfn "$bin" "$dir/bin/kvdb"
     choose_tls
     trap end_up INT TERM
-    trap 'stop_nodes || true; kill "${followers[@]}" 2>/dev/null || true' EXIT
+    trap 'stop_nodes || true; kill ${followers[@]+"${followers[@]}"} 2>/dev/null || true' EXIT
     say "starting three nodes"
     for n in "${nodes[@]}"; do start_node "$n"; done
     wait_ready "${nodes[@]}"

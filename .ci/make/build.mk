@@ -9,7 +9,10 @@ setup: setup-system ## Install missing tools and RocksDB, and configure cargo; o
 
 setup-system:
 	@.ci/setup/setup.sh
+# On macOS, the crate compiles RocksDB itself.
+ifeq ($(SYSTEM),Linux)
 	@.ci/setup/rocksdb.sh development
+endif
 
 # Installs a group of .ci/setup/tools.txt.
 setup-%:

@@ -1,7 +1,8 @@
 # The settings that all targets share.
 
-ifneq ($(shell uname -s),Linux)
-$(error KVdb builds and runs only on Linux: use a virtual machine, a container or WSL 2)
+SYSTEM := $(shell uname -s)
+ifeq ($(filter Linux Darwin,$(SYSTEM)),)
+$(error KVdb builds and runs only on Linux and macOS: use a virtual machine, a container or WSL 2)
 endif
 
 SHELL := bash

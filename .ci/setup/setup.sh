@@ -31,7 +31,7 @@ done
 
 if [ "${1:-}" = --env ]; then
     echo "KVDB_CACHE=$cache"
-    echo "ZSTD_SYS_USE_PKG_CONFIG=1"   # the system's Zstandard, instead of building it
+    [[ $OSTYPE == darwin* ]] || echo "ZSTD_SYS_USE_PKG_CONFIG=1"   # the system's Zstandard, instead of building it
     [ ! -e "$jemalloc" ] || echo "JEMALLOC_OVERRIDE=$jemalloc"
     echo "CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$cache/target}"
     echo "KVDB_TOOLS=$cache/tools"
@@ -266,8 +266,12 @@ case "${1:-}" in
     ?*) die "unknown option $1: the top of .ci/setup/setup.sh lists the options" ;;
 esac
 
-need_glibc
-need_rust
-install_packages
-link_jemalloc
+if [[ $OSTYPE == darwin* ]]; then
+    need_rust
+else
+    need_glibc
+    need_rust
+    install_packages
+    link_jemalloc
+fi
 claim_target_dir
