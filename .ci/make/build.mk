@@ -31,6 +31,10 @@ build: binary
 
 # Releases, and all that is measured, take RocksDB with every optimisation, and need no library of the system's but glibc's.
 RELEASE_ENV := env -u ZSTD_SYS_USE_PKG_CONFIG -u JEMALLOC_OVERRIDE ROCKSDB_STATIC=1 ROCKSDB_LIB_DIR="$$(.ci/setup/rocksdb.sh release-dir)"
+# jemalloc aborts if the kernel's pages are larger than it was built for, and some arm64 kernels use 64 KiB.
+ifeq ($(shell uname -m),aarch64)
+RELEASE_ENV += JEMALLOC_SYS_WITH_LG_PAGE=16
+endif
 RELEASE_CARGO := $(RELEASE_ENV) cargo
 
 .PHONY: setup-release

@@ -17,7 +17,7 @@ build-tests: build setup-nextest
 
 .PHONY: check-full
 check-full: ## Run CI and the nightly checks: the whole outside suites, more campaigns, rustdoc, and the harness's own tests
-	@.ci/run test-nightly test-default-election test-overload nightly-campaigns docs
+	@.ci/run test-nightly test-default-election test-overload nightly-campaigns docs check-macos
 
 .PHONY: release-check
 release-check: ## Run every check, with fresh seeds or SEED=n; three to four hours, as root
@@ -74,6 +74,10 @@ fmt:
 clippy: setup ## Run clippy on all Rust code; a warning is an error
 	@# With the planted bugs: only their stubs are left out, which `make quick` and every build compile.
 	@cargo clippy $(WORKSPACE) --all-targets --features kvdb/mutants -- -D warnings
+
+.PHONY: check-macos
+check-macos: setup ## Type-check the program for macOS
+	@.ci/check-macos.sh
 
 .PHONY: docs
 docs: setup

@@ -10,3 +10,9 @@ jobs:
     uses: ./.github/workflows/ci.yml
     with:
       target: check-full
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v4
+      - run: make smoke

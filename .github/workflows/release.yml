@@ -6,7 +6,13 @@ permissions:
   contents: write
 jobs:
   packages:
-    runs-on: ubuntu-24.04
+    strategy:
+      fail-fast: false
+      # Two jobs at once could each create a draft.
+      max-parallel: 1
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 180
     container:
       # The packages need this system's glibc or a later one.
@@ -16,6 +22,12 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: make setup-runner package PACKAGES="$PWD/dist"
+      # The other job supplies the clients' packages and SHA256SUMS, which this one must not overwrite.
+      - if: runner.arch == 'ARM64'
+        working-directory: dist
+        run: |
+          grep arm64 SHA256SUMS >SHA256SUMS-arm64
+          find . -type f ! -name '*arm64*' -delete
       - uses: softprops/action-gh-release@v2
         with:
           draft: true
