@@ -81,6 +81,7 @@ fn prepare_reset(
         Err(_) => expiry::retry_postponed(txn, 1).map(|()| Some(Effect::Sweep as EffectOf)),
         Ok(false) => {
             let has_more = coordination::jobs::reset_times(txn, RESET_ROWS)?
+                || coordination::refill_limits(txn, RESET_ROWS)?
                 || jobs::reset_times(txn, RESET_ROWS)?;
             Ok(has_more.then_some(Effect::Write))
         }

@@ -5,8 +5,10 @@ use serde::{Deserialize, Serialize};
 
 use super::call::{Call, Caller, Reply, foreign_key, set_json};
 use crate::error::Result;
+use crate::kv::keyspace::{Row, Table};
 use crate::kv::name::Key;
 use crate::kv::permission::Permission::{Delete, Read, Write};
+use crate::kv::record::Record;
 use crate::kv::transaction::{Lifetime, Transaction};
 
 const LIMIT_MAX: u64 = 1_000_000_000;
@@ -35,8 +37,6 @@ pub(super) fn consume(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -
         Some(record) => serde_json::from_slice(&record.value).map_err(|_| foreign_key())?,
         None => Usage { used: 0.0, time: now },
     };
-    // After a reset of the bucket's time, a limit would never refill.
-    let last = if last.time > now.max(txn.now()) { Usage { used: 0.0, time: now } } else { last };
     let used = (last.used - now.saturating_sub(last.time) as f64 / ms_each).clamp(0.0, size);
     let (remaining, used) = ((size - used + SLACK) as u64, used + cost as f64);
     if cost > remaining {
@@ -49,6 +49,26 @@ pub(super) fn consume(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -
         set_json(txn, &key, &Usage { used, time: now }, lifetime)?;
     }
     Ok(Reply::Allowance(remaining - cost, None))
+}
+
+/// Before a bucket's time is reset, refills the limits that were last used in the future. Returns true if more may remain.
+pub fn refill_limits(txn: &mut Transaction, limit: usize) -> Result<bool> {
+    let mut keys = Vec::new();
+    for pair in txn.merged(Table::Expiry, b"", None, false) {
+        let (_, row) = Row::expiring(&pair?.0)?;
+        if keys.len() == limit {
+            break;
+        } else if row.table == Table::Key
+            && row.name.windows(7).any(|part| part == b"@limit:")
+            && let Some(stored) = txn.current(&row)?
+            && serde_json::from_slice(&Record::from_row(stored)?.value)
+                .is_ok_and(|usage: Usage| usage.time > txn.clock())
+        {
+            keys.push(Key::parse(row.name)?);
+        }
+    }
+    keys.iter().try_for_each(|key| txn.delete(key).map(drop))?;
+    Ok(keys.len() == limit)
 }
 
 pub(super) fn reset(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> Result<Reply> {

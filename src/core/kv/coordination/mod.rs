@@ -23,6 +23,7 @@ pub use self::call::{Action, Argument, Call, Caller, Reply};
 use super::transaction::Transaction;
 use super::triggers;
 use crate::error::Result;
+pub use limit::refill_limits;
 
 /// Runs a call.
 pub fn run(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> Result<Reply> {
