@@ -142,8 +142,12 @@ impl Cluster {
         });
         let state_machine = StateMachine::new(Arc::clone(state), Arc::new(|_| Ok(()))).unwrap();
         // Raft would take this checkpoint on another thread when it starts, and the run would not repeat.
-        if applied_entry(&state.latest()).unwrap().is_some() {
-            Builder::new_current_thread().build().unwrap().block_on(state_machine.build_checkpoint()).unwrap();
+        if synced_term > 0 {
+            Builder::new_current_thread()
+                .build()
+                .unwrap()
+                .block_on(state_machine.build_checkpoint())
+                .unwrap();
         }
         let mut connector = Connector::new(
             Arc::new(PeerIdentity::new(id, id.to_string(), Some("c".into()), "secret")),

@@ -1,4 +1,4 @@
-//! What happens to the cluster of a seed. Times are in milliseconds.
+//! The faults that a seed injects. Times are in milliseconds.
 
 use std::time::Duration;
 
