@@ -48,7 +48,7 @@ const TYPES: [(&str, [&str; 2], &[&str]); 6] = [
     ),
     ("number", ["2.5", "-3"], &["\"nan\"", "\"inf\"", "\"1e999\"", "\"0x10\"", "\"1,5\"", "[]"]),
     ("boolean", ["false", "true"], &["\"no\"", "2", "\"truee\""]),
-    ("list", ["[]", "[1,\"a\"]"], &["{}", "{\"a\":1}", "\"[a\""]),
+    ("list", ["[]", "[1,\"a\"]"], &["{}", "{\"a\":1}", "\"[a\"", "\"1,2\"", "\"undefined\""]),
     ("object", ["{}", "{\"a\":1}"], &["[]", "[1]", "\"a\""]),
 ];
 
@@ -247,7 +247,15 @@ fn items_and_fields_are_checked_and_converted_like_parameters() {
                 "`p` item 2 field `n` must be a decimal integer of at most 64 bits",
             ),
             ("{'list', of = {'list', of = 'boolean'}}", r#"[["True"],[]]"#, "[[true],[]]"),
-            ("{'string', max = 5}", r#""ab\r\ncd""#, r#""ab\r\ncd""#),
+            (
+                "{'string', max = 5}",
+                r#""ab\r\ncd""#,
+                if source == "query" {
+                    r#""ab\r\ncd""#
+                } else {
+                    "`p` must have at most 5 characters"
+                },
+            ),
             ("{'string', max = 4}", r#""ab\r\ncd""#, "`p` must have at most 4 characters"),
         ] {
             assert_eq!(read(world, declared, source, &[value]), expected, "{source} {value}");

@@ -217,6 +217,14 @@ impl<'r> Rule<'r> {
             Given::Text(text) if self.kind == Type::List && !text.is_empty() => Some(text),
             _ => None,
         });
+        // JavaScript sends these for an array or a missing value, and without `of` nothing else would reject them.
+        if let [Given::Text(text)] = &values[..]
+            && self.kind == Type::List
+            && self.of.is_none()
+            && (text.contains(&b',') || matches!(text.trim_ascii(), b"" | b"null" | b"undefined"))
+        {
+            return Ok(());
+        }
         let is_json = |text: &Bytes| matches!(super::json_start(text), Some(b'[' | b'{'));
         if !texts.clone().all(is_json) && texts.clone().all(|text| str::from_utf8(text).is_ok()) {
             let list = self.lua.create_table()?;
@@ -263,7 +271,7 @@ impl<'r> Rule<'r> {
                 Err("has a `default` of another type".to_owned())
             }
             default => self
-                .check(default)?
+                .check(default, false)?
                 .and(self.apply_contents(default.clone())?.map(drop))
                 .map_err(|problem| format!("has a `default` that {problem}")),
         })
@@ -274,8 +282,9 @@ impl<'r> Rule<'r> {
         &self,
         given: impl IntoIterator<Item = Given>,
     ) -> mlua::Result<OrMessage<Value>> {
-        let mut agreed = None;
+        let (mut agreed, mut is_text) = (None, true);
         for given in given {
+            is_text &= matches!(given, Given::Text(_));
             let Some(value) = self.convert(given)? else {
                 return Ok(Err(format!("must be {}", self.expected())));
             };
@@ -295,9 +304,9 @@ impl<'r> Rule<'r> {
             Value::Nil => Err("is missing".to_owned()),
             Value::Table(list) if self.kind == Type::List && list.is_empty() => {
                 let list = self.copy_of(&Value::Table(list))?;
-                self.check(&list)?.map(|()| list)
+                self.check(&list, false)?.map(|()| list)
             }
-            value => self.check(&value)?.map(|()| value),
+            value => self.check(&value, is_text)?.map(|()| value),
         };
         match checked {
             Ok(value) if self.of.is_some() => self.apply_contents(value),
@@ -411,7 +420,7 @@ impl<'r> Rule<'r> {
     }
 
     /// Checks the options, for a value of the right type.
-    fn check(&self, value: &Value) -> mlua::Result<OrMessage<()>> {
+    fn check(&self, value: &Value, is_text: bool) -> mlua::Result<OrMessage<()>> {
         let count = |count: usize| Value::Integer(count as i64);
         let (size, verb, unit) = match value {
             _ if self.min.is_nil() && self.max.is_nil() => (Value::Nil, "", ""),
@@ -426,7 +435,7 @@ impl<'r> Rule<'r> {
         {
             if !bound.is_nil() && compare(&size, bound) == Some(beyond) {
                 // A browser counts a line break once towards `maxlength`, and sends it as two characters.
-                let typed = value.as_string().map(|text| {
+                let typed = value.as_string().filter(|_| is_text).map(|text| {
                     count(text.to_string_lossy().replace("\r\n", "\n").chars().count())
                 });
                 if typed.is_some_and(|size| compare(&size, bound) != Some(beyond)) {
