@@ -61,7 +61,7 @@ impl Deletion<'_> {
             may_miss |= retry.was_unknown();
             // The triggers of a whole page may exceed a limit of one transaction.
             if limit > 1
-                && matches!(&step, Err(kvdb_client::ClientError::Refused { status: 413 | 500, .. }))
+                && matches!(&step, Err(kvdb_client::ClientError::Refused { code, .. }) if code == "too_large" || code == "script_limit")
                 && !retry.was_unknown()
             {
                 limit /= 2;

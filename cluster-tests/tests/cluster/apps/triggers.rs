@@ -95,6 +95,14 @@ async fn a_prefix_deletion_takes_smaller_pages_if_its_trigger_writes_too_much() 
     let shop = shop("trigger-pages", Launch::of(1)).await;
     shop.write("rows.csv", format!("a,b\n{}", "1,2\n".repeat(20)));
     shop.ok("load shop rows.csv --key-template user:{#}");
+    shop.ok("delete shop seen");
+    // A trigger's own error protects the whole page.
+    shop.write(
+        "app/scripts/check.luau",
+        "for c in kvdb.changes() do assert(c.key ~= 'user:9', 'kept') end",
+    );
+    shop.ok("push shop app");
+    shop.fails("delete shop --prefix user: --yes", "kept");
     shop.write(
         "app/scripts/check.luau",
         "for c in kvdb.changes() do kvdb.set('old' .. c.key, ('x'):rep(9e5)) end",
