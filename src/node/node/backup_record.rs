@@ -28,10 +28,11 @@ pub(super) struct BackupRecord {
     pub(super) log_index: Noted,
     /// The node that is working on a base.
     pub(super) base_node: Noted,
-    /// The last time that this node has seen. Unlike the rest, it is not merged, nor is the next.
+    /// The last time that this node has seen. Unlike the rest, it is not merged, nor are the next two.
     pub(super) seen_at: Option<u64>,
-    /// This node prunes nothing before this time.
-    pub(super) prunes_from: u64,
+    /// The largest recent jump, and the time until which pruning disregards it.
+    pub(super) jump_ms: u64,
+    pub(super) jump_ends_at: u64,
 }
 
 /// A number, and the time at which it was last set or cleared.
@@ -70,15 +71,19 @@ impl BackupRecord {
         }
     }
 
-    /// Returns true if the backup may be pruned. After a jump of the clock or a downtime, pruning pauses for as long, up to the
-    /// time for which backups are kept. So time that the node has not seen pass deletes nothing.
-    pub(super) fn note_time(&mut self, now: u64, keep_ms: u64) -> bool {
-        let jump = self.seen_at.replace(now).map_or(0, |last| last.abs_diff(now));
-        if jump > JUMP_MS {
-            self.prunes_from =
-                self.prunes_from.max(now).saturating_add(jump).min(now.saturating_add(keep_ms));
+    /// Returns the time before which the backup has expired. A jump of the clock or a downtime does not count until as much time
+    /// has passed again, or the retention.
+    pub(super) fn expired_before(&mut self, now: u64, keep_ms: u64) -> u64 {
+        let last = self.seen_at.replace(now).unwrap_or(now);
+        if last >= self.jump_ends_at {
+            self.jump_ms = 0;
         }
-        now >= self.prunes_from
+        if last.abs_diff(now) > self.jump_ms.max(JUMP_MS) {
+            self.jump_ms = last.abs_diff(now);
+            self.jump_ends_at = now.saturating_add(self.jump_ms);
+        }
+        self.jump_ends_at = self.jump_ends_at.min(now.saturating_add(keep_ms));
+        now.saturating_sub(keep_ms).saturating_sub(self.jump_ms)
     }
 
     pub(super) fn status(self, now: u64) -> BackupStatus {
@@ -99,10 +104,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pruning_pauses_after_a_jump_for_its_length_or_the_retention() {
-        let mut record = BackupRecord::default();
-        let hours = [0, 1, 3, 4, 5, 9000, 9001, 6, 7, 8, 9];
-        let prunes = hours.into_iter().filter(|hour| record.note_time(hour * JUMP_MS, 3 * JUMP_MS));
-        assert_eq!(Vec::from_iter(prunes), [0, 1, 5, 9]);
+    fn a_jump_expires_nothing_and_regular_downtime_only_delays_pruning() {
+        let cutoffs = |hours: [u64; 6]| {
+            let mut record = BackupRecord::default();
+            hours.map(|hour| record.expired_before(hour * JUMP_MS, 10 * JUMP_MS) / JUMP_MS)
+        };
+        assert_eq!(cutoffs([100, 9100, 9102, 103, 113, 114]), [90, 90, 92, 0, 0, 104]);
+        assert_eq!(cutoffs([100, 124, 148, 172, 196, 220]), [90, 90, 114, 138, 162, 186]);
     }
 }

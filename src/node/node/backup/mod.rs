@@ -65,13 +65,14 @@ pub(super) fn start(node: &Node, config: &Config) -> Result<()> {
     let keys = Arc::new(Keys::load(config.backup_key_file.as_deref())?);
     let saved = std::fs::read(node.0.stored_identity.data.backup_record()).unwrap_or_default();
     let since = node.0.host.clock.now_ms();
-    let saved @ BackupRecord { seen_at, prunes_from, .. } =
+    let saved @ BackupRecord { seen_at, jump_ms, jump_ends_at, .. } =
         serde_json::from_slice(&saved).unwrap_or_default();
     let mut record = BackupRecord {
         place: place.clone(),
         since,
         seen_at,
-        prunes_from,
+        jump_ms,
+        jump_ends_at,
         ..BackupRecord::default()
     };
     record.merge(&saved, since);
@@ -302,14 +303,14 @@ impl Backup {
         });
     }
 
-    /// Notes the time. Returns the one before which the backup has expired, unless the clock has jumped.
-    fn prunable_before(&self) -> Option<u64> {
+    /// Notes the time. Returns the one before which the backup has expired.
+    fn prunable_before(&self) -> u64 {
         let (now, keep_ms) = (self.now(), self.keep_days.saturating_mul(DAY_MS));
-        self.record(|record| record.note_time(now, keep_ms)).then(|| now.saturating_sub(keep_ms))
+        self.record(|record| record.expired_before(now, keep_ms))
     }
 
     async fn prune(&self) -> Next {
-        let Some(since) = self.prunable_before() else { return Next::Interval };
+        let since = self.prunable_before();
         let pruned = async {
             let _alone = self.reading.lock().await;
             let (store, cluster) = self.open().await?;
