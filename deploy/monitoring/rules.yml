@@ -178,6 +178,7 @@ groups:
             If `kvdb status` calls it quarantined, do not restart it: save its data first (docs/guides/recovery.md).
             Otherwise, if only one node differs, it answers no reads, and nothing is lost: give it a new copy with
             `kvdb cluster renew`. Then look for the cause, such as a disk or a memory module that fails.
+          docs: guides/recovery.md#data-corruption
 
       - alert: KvdbReplicasDiffer
         expr: max by (job) (kvdb_health_reason{kind="replicas_differ"}) == 1

@@ -548,14 +548,9 @@ pub fn observe_log_sync(took: Duration) {
     histogram!("kvdb_raft_log_sync_seconds").record(took.as_secs_f64());
 }
 
-/// The time at which the first of the node's certificates ends, in seconds since 1970; `None` if it has none.
-pub fn certificate_ends() -> Option<u64> {
-    CERTIFICATES.read().values().min().copied()
-}
-
-/// The same for the certificate that the other members check.
-pub fn peer_certificate_ends() -> Option<u64> {
-    CERTIFICATES.read().get("peers").copied()
+/// The time at which the certificate of each port ends, in seconds since 1970.
+pub fn certificate_ends() -> BTreeMap<&'static str, u64> {
+    CERTIFICATES.read().clone()
 }
 
 /// Records the time at which the certificate of a port ends.

@@ -53,7 +53,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("listBuckets listHosts canStop", "ADMINS monitor operate"),
     ("copyState copyLog", "ADMINS backup"),
     ("removeMember promote transferLeader raiseVersion", "ADMINS operate"),
-    ("snapshot checkData renewData", "ADMINS operate"),
+    ("snapshot checkData renewData compact resetTime", "ADMINS operate"),
     ("addMember createBucket bindHost removeHost", "ADMINS"),
     ("moveStatus moveStep moveRows moveProbe moveRoom", "ADMINS"),
     ("createClusterToken listClusterTokens revokeClusterToken", "ADMINS"),

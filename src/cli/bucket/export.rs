@@ -34,6 +34,13 @@ const GROUP_BYTES: usize = 1 << 20;
 pub(crate) async fn export(client: &Client, bucket: &str, is_quarantined: bool) -> Result<()> {
     let (mut response, progress, mut bytes) =
         (client.export(bucket, is_quarantined).await?, StatusLine::new(), 0);
+    if is_quarantined
+        && client.status().await.is_ok_and(|own| own.applied_index < own.last_log_index)
+    {
+        note(
+            "warning: this node has not applied the end of its log, so the export may lack the last writes: see docs/guides/recovery.md",
+        );
+    }
     let no_export = || {
         CliError::Other(
             "the response is no export: check --url, and upgrade the node if it runs 0.1"

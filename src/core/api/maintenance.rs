@@ -16,7 +16,7 @@ pub struct Compact {
 pub struct Compaction {
     /// It erases the values that were deleted before this log entry.
     pub index: u64,
-    /// What the member is doing; `null` once it has finished or failed.
+    /// The member's current step; `null` once it has finished or failed.
     pub step: Option<String>,
     /// The reason why it has failed, if it has.
     pub failure: Option<String>,

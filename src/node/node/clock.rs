@@ -95,7 +95,7 @@ impl Rounds {
         let waits = self.must_wait(node.clock().read()) && now.follow && !is_skewed(now.skew);
         let warning = || {
             format!(
-                "the clock of node {own_id} has stepped by more than a week. If it is wrong, correct it within an hour. If it is right, wait, or restart the node"
+                "the clock of node {own_id} has stepped by more than a week. If it is wrong, correct it within an hour. If it is right, restart the node: until then, TTLs and backups use the old time"
             )
         };
         node.warn(WarningKind::ClockStep, waits.then(warning));

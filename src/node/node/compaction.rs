@@ -33,8 +33,9 @@ impl Node {
                     .request_member::<_, ()>(&member, COMPACT, &(index, options))
                     .await;
                 begun.map_err(|error| {
+                    tracing::warn!(target: "kvdb::node::compaction", node = id, %error, "a member cannot compact");
                     Error::Conflict(format!(
-                        "node {id} cannot compact: start, upgrade or remove it ({error})"
+                        "node {id} cannot compact: start, upgrade or remove it, and run the command again"
                     ))
                 })?;
             }

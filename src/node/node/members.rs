@@ -74,7 +74,7 @@ impl Node {
             sync_ms: self.group().raft().sync_time().map(millis),
             disk_free: space.map(|space| space.free),
             disk_size: space.map(|space| space.size),
-            certificate_ends: metrics::certificate_ends(),
+            certificate_ends: metrics::certificate_ends().into_values().min(),
             checked_index: check.as_ref().map(|check| check.index),
             digest: check.as_ref().map(|check| check.digest.clone()),
             mismatch: check.and_then(|check| check.mismatch),

@@ -34,7 +34,9 @@ async fn call(way: &str, scripts: &str, key: &str) -> reqwest::Response {
     let request = match way {
         "GET" => http.get(url("add?")),
         "POST" => http.post(url("add?")),
-        "retry" => http.post(url("add?")).header("idempotency-key", "1"),
+        _ if way.starts_with("retry") => {
+            http.post(url("add?")).header("idempotency-key", format!("{way}-{key:.12}"))
+        }
         "batch" => http.post(url("?")).body(r#"{"run":"add"}"#),
         "stale" => http.get(url("show?consistency=stale&")),
         "live" => http.get(url("show?")).header("accept", "text/event-stream;kvdb=live"),
@@ -66,7 +68,16 @@ async fn check(side: &Side, bucket: &str) {
     for node in side.cluster.ids() {
         let scripts = side.cluster.at(node, &format!("/{bucket}/scripts/"));
         for (who, key, expected) in &callers {
-            for way in ["GET", "POST", "retry", "batch", "show", "stale", "live", "closed"] {
+            for way in [
+                "GET",
+                "POST",
+                &format!("retry-{listed:.12}"),
+                "batch",
+                "show",
+                "stale",
+                "live",
+                "closed",
+            ] {
                 let response = call(way, &scripts, key).await;
                 let mut status = json!(response.status().as_u16());
                 if way == "batch" && status == 200 {
@@ -83,7 +94,7 @@ async fn check(side: &Side, bucket: &str) {
     }
     let calls = side.call(&format!("GET /{bucket}/n")).expect(200).await.text();
     let nodes = side.cluster.ids().len();
-    assert!((6 * nodes + 1..=6 * nodes + 2).contains(&calls.parse().unwrap()), "{calls}");
+    assert_eq!(calls, (2 * (3 * nodes + 1)).to_string());
     for method in ["GET", "PUT"] {
         side.anonymous(&format!("{method} /{bucket}/n")).bearer(&listed).expect(403).await;
     }

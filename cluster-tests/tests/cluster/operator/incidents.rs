@@ -78,7 +78,7 @@ async fn neither_entries_nor_a_snapshot_replace_the_writes_that_a_rollback_has_l
 async fn a_node_whose_files_are_gone_only_exports() {
     for harm in [
         "rm -r $D/*",
-        "rm $D/log/*",
+        "rm $D/log/segments/*",
         "rm -r $D/state*",
         "mv $D old; cp -a old $D",
         "mv $D old; mkdir $D",
@@ -120,14 +120,14 @@ async fn a_node_takes_its_address_back_from_a_clone_ci() {
 async fn a_bucket_returns_from_the_future() {
     let scenario = Scenario::begin("reset-time");
     let mut lab = Lab::new(Isolation::Plain("one node".to_owned()), scenario.dir()).unwrap();
-    let launch = Launch::of(1).flag("--backup-to", scenario.dir().join("store").display());
+    let launch = Launch::of(1);
     let cluster =
         Cluster::launch_at(&launch, scenario.dir().join("logs"), vec![lab.place(1).unwrap()]);
     let mut site = Site { cluster, scenario };
     site.cluster.ready().await;
     site.cluster.create_bucket(1, "shop", "").await;
     site.ok("set shop day 1 --ttl 1d");
-    site.until_backed_up(1).await;
+    site.ok("backup create store");
     for (days, apples) in [(5 * 365, 1), (0, 2)] {
         site.cluster.stop(1).await;
         lab.clock().unwrap().shift(1, Duration::from_secs(days * 86_400), true).unwrap();
@@ -142,6 +142,6 @@ async fn a_bucket_returns_from_the_future() {
     site.cluster.http.get(site.cluster.at(1, "/shop/day")).expect(404).await;
 
     let now = CliOutput::of(Command::new("date").args(["-u", "+%FT%TZ"])).stdout;
-    site.cluster.stop(1).await;
+    site.ok("backup create store");
     site.fails(&format!("restore --from store --data copy --at {}", now.trim()), "--revision");
 }

@@ -55,7 +55,7 @@ impl Node {
             is_reported: true,
             quarantine: group.quarantine().cloned(),
             is_receiving: Some(raft.is_receiving()),
-            peer_certificate_ends: kvdb_replica::metrics::peer_certificate_ends(),
+            peer_certificate_ends: kvdb_replica::metrics::certificate_ends().remove("peers"),
             is_stopping: self.is_stopping(),
             is_behind: !self.0.caught_up.load(Ordering::Relaxed) || group.is_behind(),
             disk_is_full: group.disk_is_full() || group.space_wait().is_some(),
