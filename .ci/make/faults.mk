@@ -113,7 +113,7 @@ mutants-part-%:
 mutants-operations:
 	@KVDB_RELEASED=$(KVDB_RELEASES)/kvdb-0.2 $(OPERATIONS) --find released
 	@KVDB_BIN=$(MUTANTS_BIN) $(OPERATIONS) --find mutants
-	@(KVDB_BIN=$(MUTANTS_BIN) KVDB_MUTANT=any-token-calls $(NEXTEST) --test cluster script_tokens 2>&1 || true) | grep 'unlisted by GET'
+	@(KVDB_BIN=$(MUTANTS_BIN) KVDB_MUTANT=any-token-calls $(NEXTEST) --test cluster script_tokens 2>&1 || true) | grep 'listed by closed'
 
 .PHONY: simulate
 simulate: C := replica
