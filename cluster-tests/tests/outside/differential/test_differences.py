@@ -38,7 +38,7 @@ def released():
 def words():
     """Returns a module with the names that scripts/functions.luau tries."""
     text = output(released(), "types", "-").decode() + " ".join(re.findall(r"`\w+`", MANUAL.read_text()))
-    return {"words": "return {" + json.dumps(sorted(set(re.findall(r"[a-z_]\w*", text))))[1:-1] + "}"}
+    return {"words": "return {" + json.dumps(sorted(set(re.findall(r"[a-z_]\w*", text, re.ASCII))))[1:-1] + "}"}
 
 
 @pytest.fixture(scope="module")
