@@ -62,6 +62,18 @@ pub(super) fn peer(id: NodeId) -> Peer {
     Peer { peer_addr: format!("127.0.0.1:{id}"), url: String::new(), instance: id.to_string() }
 }
 
+fn timing(election_ms: u64) -> Timing {
+    Timing {
+        heartbeat_ms: 100,
+        election_ms,
+        snapshot_entries: 1 << 40,
+        log_bytes: 0,
+        keep_entries: 1 << 40,
+        snapshot_pace: Pace::default(),
+        has_backup: false,
+    }
+}
+
 impl Cluster {
     pub(super) fn trace(&self, event: std::fmt::Arguments<'_>) {
         let (checksum, writes) =
@@ -154,15 +166,7 @@ impl Cluster {
             None,
         );
         connector.link = Box::new(Port(network.clone(), id));
-        let timing = Timing {
-            heartbeat_ms: 100,
-            election_ms: self.election_ms,
-            snapshot_entries: 1 << 40,
-            log_bytes: 0,
-            keep_entries: 1 << 40,
-            snapshot_pace: Pace::default(),
-            has_backup: false,
-        };
+        let timing = timing(self.election_ms);
         let runtime =
             Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
         let (group, round_trip) =
