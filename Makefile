@@ -35,8 +35,10 @@ cluster-test: build setup-nextest setup-tests ## Run the cluster tests; T=failov
 quick: ## Run before a commit: formatting, clippy, most unit tests, the HTTP contract and the manual's examples
 	@.ci/steps.sh quick fmt quick-clippy binary quick-test
 
-test: build-tests setup-tests ## Run the unit tests and the cluster tests that have no time limits
-	@KVDB_TEST_IN_MEMORY=1 $(NEXTEST) --tests
+# The unit tests of the top two crates would add half to the compile time. The contract and the transcripts cover both crates.
+test: build setup-nextest setup-tests ## Run the light unit tests and cluster tests, including a failover and a consistency check
+	@compgen -G '$(CARGO_TARGET_DIR)/$(PROFILE)/deps/cluster-*' >/dev/null || echo 'building the tests once: a few minutes on 2 cores' >&2
+	@KVDB_TEST_IN_MEMORY=1 $(NEXTEST) --tests --exclude kvdb --exclude kvdb-http -E 'not test(/_heavy$$/)'
 
 check: ## Run everything that CI runs; needs root and the git history
 	@.ci/run

@@ -269,7 +269,7 @@ mod tests {
         }
 
         #[test]
-        fn the_first_field_can_be_replaced_alone(old: Option<u64>, new: Option<u64>, rest: Vec<String>) {
+        fn the_first_field_can_be_replaced_alone_heavy(old: Option<u64>, new: Option<u64>, rest: Vec<String>) {
             let bytes = encode(&(old, &rest)).unwrap();
             let (first, others) = decode_first::<Option<u64>>("test", &bytes).unwrap();
             prop_assert_eq!(first, old);

@@ -205,7 +205,7 @@ async fn start_alone(data: &Path, launch: Launch) -> Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn any_moment_comes_back_although_leaders_were_killed_sized() {
+async fn any_moment_comes_back_although_leaders_were_killed_sized_heavy() {
     let scenario = Scenario::begin("backup");
     let store = scenario.dir().join("backups");
     let store = store.to_str().unwrap();
@@ -377,7 +377,7 @@ async fn check_revision(cluster: &Cluster, store: &str, number: usize, revision:
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_was_away_copies_what_it_missed_too_sized() {
+async fn a_node_that_was_away_copies_what_it_missed_too_sized_heavy() {
     let scenario = Scenario::begin("backup-away");
     let store = scenario.dir().join("backups");
     let store = store.to_str().unwrap();

@@ -26,7 +26,7 @@ fn memory(cluster: &mut Cluster, id: u64, field: &str) -> u64 {
 
 /// Increments between the reads show that no call runs twice or out of order when it had to wait for room.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slow_client_of_many_large_reads_costs_little_memory_sized() {
+async fn a_slow_client_of_many_large_reads_costs_little_memory_sized_heavy() {
     let scenario = Scenario::begin("bulk-memory");
     // By default, jemalloc keeps freed pages for ten seconds, so the figure would depend on the test's speed.
     let launch = Launch::of(3).env(vec![("MALLOC_CONF".into(), "dirty_decay_ms:0".into())]);
@@ -107,7 +107,7 @@ async fn the_first_failures_increase_a_series_that_exists() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_deletion_by_prefix_survives_a_killed_command_and_a_killed_leader() {
+async fn a_deletion_by_prefix_survives_a_killed_command_and_a_killed_leader_heavy() {
     const KEYS: u64 = 60_000;
     let scenario = Scenario::begin("bulk-prefix");
     let mut cluster = Launch::of(3).start(&scenario).await;
@@ -178,7 +178,7 @@ async fn concurrent_retries_of_a_creation_get_equal_responses() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_idle_node_returns_the_memory_of_large_scripts() {
+async fn an_idle_node_returns_the_memory_of_large_scripts_heavy() {
     let scenario = Scenario::begin("bulk-idle");
     let mut cluster = Launch::of(1).flag("--script-time-ms", 20_000).start(&scenario).await;
     cluster.create_bucket(1, "b", "").await;

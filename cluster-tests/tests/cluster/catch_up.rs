@@ -93,7 +93,7 @@ impl Absence {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_snapshot_suffices_although_the_log_outgrows_its_limit() {
+async fn one_snapshot_suffices_although_the_log_outgrows_its_limit_heavy() {
     let scenario = Scenario::begin("catch-up");
     let mut absence =
         Absence::begin(&scenario, Launch::of(3).flag("--log-bytes-max", MIB), 2).await;
@@ -118,7 +118,7 @@ async fn one_snapshot_suffices_although_the_log_outgrows_its_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_without_space_for_the_log_warns_solo() {
+async fn a_leader_without_space_for_the_log_warns_solo_heavy() {
     let scenario = Scenario::begin("catch-up-no-space");
     // With less than twice its reserve, a node saves space but still accepts writes.
     let disk = nix::sys::statvfs::statvfs(scenario.dir()).unwrap();
@@ -134,7 +134,7 @@ async fn a_leader_without_space_for_the_log_warns_solo() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transfer_sends_only_the_files_that_the_receiver_lacks() {
+async fn a_transfer_sends_only_the_files_that_the_receiver_lacks_heavy() {
     // RocksDB would merge eight into one.
     const TABLES: u64 = 5;
     let scenario = Scenario::begin("catch-up-resumed");

@@ -137,7 +137,7 @@ impl Shared {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_thousand_increments_are_a_thousand_whoever_dies_sized() {
+async fn a_thousand_increments_are_a_thousand_whoever_dies_sized_heavy() {
     let scenario = Scenario::begin("exactly-once");
     let seed = std::env::var("SEED").map_or(SEED, |seed| seed.parse().unwrap());
     let mut rng = fastrand::Rng::with_seed(seed);

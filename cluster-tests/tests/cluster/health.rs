@@ -15,7 +15,7 @@ const KNOWN: Duration = Duration::from_secs(30);
 const OUTAGE: Duration = Duration::from_secs(3);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_without_a_quorum_says_so() {
+async fn a_leader_without_a_quorum_says_so_heavy() {
     let scenario = Scenario::begin("quorum-leader");
     let mut cluster = Launch::of(3).start(&scenario).await;
     let leader = cluster.leader().await;
@@ -82,7 +82,7 @@ async fn a_follower_that_is_left_alone_says_so() {
 
 /// Such a follower still hears its leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_learns_that_its_leader_has_lost_the_quorum() {
+async fn a_follower_learns_that_its_leader_has_lost_the_quorum_heavy() {
     let scenario = Scenario::begin("quorum-told");
     let mut cluster = Launch::of(5).start(&scenario).await;
     let leader = cluster.leader().await;
@@ -139,7 +139,7 @@ async fn the_log_tells_of_each_change_of_the_members_and_an_orderly_stop_is_no_e
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_node_reports_the_same_verdict_and_can_stop_agrees() {
+async fn every_node_reports_the_same_verdict_and_can_stop_agrees_heavy() {
     let scenario = Scenario::begin("verdict");
     let mut cluster =
         Launch::of(3).flag("--task-intervals", "members=200ms").start(&scenario).await;

@@ -262,7 +262,7 @@ async fn replicas_that_differ_show_in_health_whether_idle_or_busy_ci() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_changed_row_is_found_and_mended_sized() {
+async fn a_changed_row_is_found_and_mended_sized_heavy() {
     let scenario = Scenario::begin("changed-row");
     let mut cluster = Launch::of(3).start(&scenario).await;
     let leader = cluster.leader().await;
@@ -280,7 +280,7 @@ async fn a_changed_row_is_found_and_mended_sized() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_confirmation_of_a_base_waits_for_a_leader() {
+async fn the_confirmation_of_a_base_waits_for_a_leader_heavy() {
     const REJECTED: &str = r#"kvdb_http_requests_total{route="backup",method="GET",status="503"}"#;
     let scenario = Scenario::begin("base-without-leader");
     let mut cluster = Launch::of(3).start(&scenario).await;

@@ -103,7 +103,7 @@ async fn run(name: &'static str, routing: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn calls_run_in_order_and_once_where_followers_redirect_sized() {
+async fn calls_run_in_order_and_once_where_followers_redirect_sized_heavy() {
     run("many-calls", "redirect").await;
 }
 
@@ -166,7 +166,7 @@ async fn count_until(url: String, http: Http, key: String, end: Instant) -> (u64
 
 /// `kvdb calls` sends these calls again, also without idempotency keys.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_call_has_run_behind_one_that_found_no_leader() {
+async fn no_call_has_run_behind_one_that_found_no_leader_heavy() {
     let scenario = Scenario::begin("many-calls-no-leader");
     let mut cluster = Launch::of(3).flag("--script-routing", "forward").start(&scenario).await;
     cluster.create_bucket(1, "bucket", "").await;

@@ -203,7 +203,7 @@ async fn until_voters(cluster: &Cluster, node: u64, ids: &[u64]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_without_their_disks_say_what_they_know() {
+async fn nodes_without_their_disks_say_what_they_know_heavy() {
     let scenario = Scenario::begin("lost-disks");
     let name = format!("kvdb-lost-disks-{}", std::process::id());
     let socket = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();

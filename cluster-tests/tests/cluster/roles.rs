@@ -200,7 +200,7 @@ async fn credentials(shop: &Shop) -> Vec<(&'static str, String)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_endpoint_admits_exactly_its_credentials() {
+async fn every_endpoint_admits_exactly_its_credentials_heavy() {
     let launch = Launch::of(3)
         .flag("--previous-admin-key", "old-admin")
         .flag("--previous-admin-key-until", "2999-01-01T00:00:00Z")
@@ -319,7 +319,7 @@ async fn an_expired_token_fails_and_its_stream_ends_timed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_revoked_token_fails_on_every_node_and_its_streams_end() {
+async fn a_revoked_token_fails_on_every_node_and_its_streams_end_heavy() {
     let shop = Shop::start("roles-revoked", Launch::of(3)).await;
     let (kim, ops) = (shop.token("kim", "logs,read,enumerate"), shop.token("ops", "monitor"));
     let open = async |node, path: &str, token: &str| {

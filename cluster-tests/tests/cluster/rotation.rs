@@ -183,7 +183,7 @@ async fn a_value_that_is_reused_or_shared_gains_no_rights() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_admin_key_is_rotated_by_one_rolling_restart() {
+async fn the_admin_key_is_rotated_by_one_rolling_restart_heavy() {
     let mut shop = Shop::start("rotation-admin", Launch::of(3)).await;
     let token = shop.token("ops", "monitor");
     let restart = async |cluster: &mut Cluster, id, until: &str| {

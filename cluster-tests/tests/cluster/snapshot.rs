@@ -37,7 +37,7 @@ kvdb.print(#keys)
 "#;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn absent_follower_catches_up_by_snapshot_sized() {
+async fn absent_follower_catches_up_by_snapshot_sized_heavy() {
     let (scenario, keys) = (Scenario::begin("snapshot"), sized(30_000, 200_000));
     scenario.phase("start three nodes with short logs");
     let mut cluster = Launch::of(3).snapshot_entries(100).keep_entries(20).start(&scenario).await;

@@ -24,7 +24,7 @@ fn plan() -> Plan {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn answers_are_the_models_sized() {
+async fn answers_are_the_models_sized_heavy() {
     let scenario = Scenario::begin("workloads");
     scenario.phase("start one node");
     let cluster = Launch::of(1).flag("--script-time-ms", 50).start(&scenario).await;

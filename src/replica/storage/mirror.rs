@@ -94,7 +94,7 @@ fn mirror() -> Mirror {
 
 /// The golden scripts of `kv` give the same results on disk.
 #[test]
-fn core_scripts() {
+fn core_scripts_heavy() {
     for directory in ["apply", "transaction"] {
         run_scripts(directory, mirror);
     }
@@ -286,7 +286,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
 
     #[test]
-    fn disk_and_memory_agree(steps in prop::collection::vec(any_step(), 1..120)) {
+    fn disk_and_memory_agree_heavy(steps in prop::collection::vec(any_step(), 1..120)) {
         let mut pair = Pair::new();
         for step in steps {
             pair.step(step);

@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn views_of_any_age_return_exactly_their_rows() {
+    fn views_of_any_age_return_exactly_their_rows_heavy() {
         with_state(|state| {
             let mut random = TestRng::deterministic_rng(RngAlgorithm::default());
             let mut below = |end: u32| random.next_u32() % end;

@@ -168,7 +168,7 @@ async fn a_planned_handover_waits_for_calls_that_have_fetched_timed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sends_name_their_url_keep_a_pace_and_refer_to_secrets() {
+async fn sends_name_their_url_keep_a_pace_and_refer_to_secrets_heavy() {
     let (shop, receiver) = start("sends-more", 1).await;
     let send =
         async |job: Value| shop.request("POST /~shop/send").body(job.to_string()).expect(200).await;

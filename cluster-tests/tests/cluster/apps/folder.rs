@@ -115,7 +115,7 @@ async fn mistakes_name_the_file_and_risks_need_consent() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn files_beyond_one_entry_go_first_and_survive_an_export() {
+async fn files_beyond_one_entry_go_first_and_survive_an_export_heavy() {
     let shop = Shop::start("app-large", Launch::of(3)).await;
     (0..3)
         .for_each(|number| shop.write(&format!("app/public/{number}.bin"), noise(number, 3 << 20)));

@@ -114,7 +114,7 @@ async fn only_the_owners_scripts_schedule_and_a_dry_run_shows_the_job() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_leader_runs_the_remaining_jobs_once() {
+async fn a_new_leader_runs_the_remaining_jobs_once_heavy() {
     let mut shop =
         Shop::start("jobs-leader", Launch::of(3).flag("--bucket-jobs-per-second", 100)).await;
     let many = "for i = 100, 399 do kvdb.schedule('count', tostring(i)) end";

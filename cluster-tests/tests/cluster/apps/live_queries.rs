@@ -99,7 +99,7 @@ impl Shop {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn streams_share_one_run_for_each_change_and_survive_a_failover() {
+async fn streams_share_one_run_for_each_change_and_survive_a_failover_heavy() {
     let mut shop = Shop::with_live_app("live-shared", Launch::of(3)).await;
     let mut streams = Vec::new();
     for number in 0..100 {

@@ -82,7 +82,7 @@ async fn entries_of_all_nodes_are_merged_filtered_and_escaped() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn following_prints_each_line_once_across_a_restart_and_names_gaps() {
+async fn following_prints_each_line_once_across_a_restart_and_names_gaps_heavy() {
     let mut shop = Shop::start("logs-follow", Launch::of(3)).await;
     shop.push_main(NOISY).await;
     let urls = shop.cluster.urls(&shop.cluster.ids()).join(",");

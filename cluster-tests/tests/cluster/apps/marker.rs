@@ -54,7 +54,7 @@ async fn assert_hidden_everywhere(shop: &Shop, secret: &str, paths: &[String]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn errors_of_every_length_hide_it() {
+async fn errors_of_every_length_hide_it_heavy() {
     let mut random = fastrand::Rng::with_seed(6);
     let long: String = (0..6000).map(|_| random.alphanumeric()).collect();
     for (name, secret) in [("marker-errors", MARKER), ("marker-errors-long", &long)] {

@@ -20,7 +20,7 @@ fn release(number: u64) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn callers_never_see_a_mixture() {
+async fn callers_never_see_a_mixture_heavy() {
     const RELEASES: u64 = 10;
     let shop = Shop::start("app-mixture", Launch::of(3)).await;
     let before = shop.revision().await;

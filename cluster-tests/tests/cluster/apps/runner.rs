@@ -185,7 +185,7 @@ async fn watch_reruns_and_an_interrupt_cleans_up() {
 }
 
 #[test]
-fn the_example_apps_pass_their_tests() {
+fn the_example_apps_pass_their_tests_heavy() {
     let project = Project::new("test-examples");
     for name in ["board", "conduit", "rooms", "seats/db", "tracker", "wholesale"] {
         let example = Scenario::checkout().join("deploy/examples").join(name);

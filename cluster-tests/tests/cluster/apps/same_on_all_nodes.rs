@@ -107,7 +107,7 @@ async fn exchange(url: String, request: Vec<u8>) -> (Vec<String>, String) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leader_and_followers_respond_alike_sized() {
+async fn leader_and_followers_respond_alike_sized_heavy() {
     let mut shop = Shop::start("same-on-all-nodes", Launch::of(3)).await;
     let config = json!({"main": "api", "get_writes": ["/w/"]});
     shop.push(&json!({"config": config, "scripts": {"api": {"source": ECHO}}, "files": {}}))

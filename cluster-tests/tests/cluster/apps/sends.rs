@@ -84,7 +84,7 @@ async fn a_request_is_sent_after_its_commit_and_its_reply_runs_once() {
 
 /// Each endpoint has one job more than it may send at once, so its lane is scanned while the others are being settled.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_retry_is_missed_when_many_sends_end_together() {
+async fn no_retry_is_missed_when_many_sends_end_together_heavy() {
     let (shop, receiver) = start("sends-together", allowing(1), REPLY).await;
     let endpoint = json!({"url": receiver.url, "concurrency": 4});
     let endpoints: serde_json::Map<_, _> =
@@ -149,7 +149,7 @@ async fn an_endpoint_that_hangs_blocks_no_other() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_leader_repeats_an_open_request_unless_it_is_at_most_once() {
+async fn a_new_leader_repeats_an_open_request_unless_it_is_at_most_once_heavy() {
     let (mut shop, receiver) = start("sends-leader", allowing(3), REPLY).await;
     let leader = shop.cluster.leader().await;
     shop.post("send?to=short&path=hang/again&id=again&reply=reply").await;

@@ -53,7 +53,7 @@ async fn the_tools_run_triggers_and_copies_carry_them_without_firing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_looping_trigger_is_reported_and_a_push_replaces_it() {
+async fn a_looping_trigger_is_reported_and_a_push_replaces_it_heavy() {
     let mut shop = shop("trigger-loop", Launch::of(3).flag("--script-time-ms", 300)).await;
     let (leader, follower) = (shop.cluster.leader().await, shop.cluster.followers().await[0]);
     shop.cluster.create_bucket(leader, "other", "secret_key=s").await;

@@ -55,7 +55,7 @@ async fn each_key_is_migrated_once_although_the_leader_dies_sized_timed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_failing_key_stops_a_migration_which_resumes_there_even_in_a_copy() {
+async fn a_failing_key_stops_a_migration_which_resumes_there_even_in_a_copy_heavy() {
     let shop = Shop::start("migrate-failure", Launch::of(1)).await;
     shop.write_orders(300).await;
     let endless = "kvdb.set(kvdb.var.key .. ':copy', '{}')";

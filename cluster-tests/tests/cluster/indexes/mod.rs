@@ -204,7 +204,7 @@ async fn scripts_query_an_index_and_recognize_its_conflicts() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_push_switches_only_once_its_indexes_are_built_and_copies_keep_them() {
+async fn a_push_switches_only_once_its_indexes_are_built_and_copies_keep_them_heavy() {
     let shop = Shop::start("index-push", Launch::of(3)).await;
     shop.write_orders(2000).await;
     let app = |settings: &str, source: &str| {

@@ -106,7 +106,7 @@ async fn lock_tokens_keep_rising_in_a_copy_in_a_younger_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_part_of_a_copy_stops_while_other_writes_and_retries_work_solo() {
+async fn every_part_of_a_copy_stops_while_other_writes_and_retries_work_solo_heavy() {
     let scenario = Scenario::begin("copy-parts");
     let mut side = Side::with_shop(&scenario, "old").await;
     let file = |name: &str, text: &str| {

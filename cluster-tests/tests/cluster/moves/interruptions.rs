@@ -42,7 +42,7 @@ async fn ctrl_c_during_the_cutover_completes_the_move() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn after_a_kill_the_status_names_the_bucket_and_the_command_resolves_it() {
+async fn after_a_kill_the_status_names_the_bucket_and_the_command_resolves_it_heavy() {
     for (action, states) in [
         ("", ["moved", "serving"]),
         ("--abort", ["serving", "away"]),
@@ -159,7 +159,7 @@ async fn a_bucket_that_has_moved_on_is_not_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_option_reopens_a_bucket_that_a_listed_cluster_serves() {
+async fn no_option_reopens_a_bucket_that_a_listed_cluster_serves_heavy() {
     let scenario = Scenario::begin("move-force-served");
     let ((mut old, mut second), gate) = (plain_pair(&scenario).await, Arc::<Gate>::default());
     gate.put_before(&mut old).await;

@@ -38,7 +38,7 @@ fn peak_mebibytes(pid: u32) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_large_bucket_moves_under_writes_with_bounded_memory_sized() {
+async fn a_large_bucket_moves_under_writes_with_bounded_memory_sized_heavy() {
     let scenario = Scenario::begin_on_disk("move-load");
     let relays = [(); 2].map(|()| Relay::new(&tokio::runtime::Handle::current()));
     let launch = |relay| Launch::of(3).relay(relay).flag("--state-memory-bytes", 64 << 20);
@@ -83,7 +83,7 @@ async fn a_large_bucket_moves_under_writes_with_bounded_memory_sized() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_move_outlasts_both_leaders_and_a_purged_log_sized() {
+async fn a_move_outlasts_both_leaders_and_a_purged_log_sized_heavy() {
     let scenario = Scenario::begin("move-leaders");
     let launch = || Launch::of(3).snapshot_entries(200).keep_entries(100);
     let (mut old, mut new) = (

@@ -106,8 +106,8 @@ async fn with_echo(scenario: &Scenario, name: &str) -> Side {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unusual_requests_and_their_retries_get_the_responses_of_a_bucket_that_has_not_moved_sized()
-{
+async fn unusual_requests_and_their_retries_get_the_responses_of_a_bucket_that_has_not_moved_sized_heavy()
+ {
     let scenario = Scenario::begin("forward-generated");
     let (direct, old) = (with_echo(&scenario, "direct").await, with_echo(&scenario, "old").await);
     let new = Side::start(&scenario, "new", Launch::of(1)).await;

@@ -75,7 +75,7 @@ async fn neither_entries_nor_a_snapshot_replace_the_writes_that_a_rollback_has_l
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_whose_files_are_gone_only_exports() {
+async fn a_node_whose_files_are_gone_only_exports_heavy() {
     for harm in [
         "rm -r $D/*",
         "rm $D/log/segments/*",

@@ -36,7 +36,7 @@ impl Site {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_nodes_hold_their_log_through_an_outage_of_the_store() {
+async fn all_nodes_hold_their_log_through_an_outage_of_the_store_heavy() {
     let scenario = Scenario::begin("backup-hold");
     let launch = Launch::of(3)
         .flag("--backup-to", scenario.dir().join("store").display())
@@ -83,7 +83,7 @@ async fn all_nodes_hold_their_log_through_an_outage_of_the_store() {
 
 /// The reports behind it: duplicati #1214 (a resumed backup lacked files), cockroach #164160 (its progress began at 0).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_base_continues_after_a_failure_of_the_store_and_after_a_kill_of_its_node() {
+async fn a_base_continues_after_a_failure_of_the_store_and_after_a_kill_of_its_node_heavy() {
     const PARTS: usize = 7;
     let scenario = Scenario::begin("backup-continued");
     let s3 = FaultyS3::start(scenario.dir().join("s3")).await;

@@ -39,7 +39,7 @@ async fn with_copy(name: &'static str) -> Site {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_on_old_data_is_reported_and_counts_for_no_quorum() {
+async fn a_follower_on_old_data_is_reported_and_counts_for_no_quorum_heavy() {
     let mut site = with_copy("old-follower").await;
     site.cluster.kill(2);
     site.ok("set shop apples 4");
@@ -84,7 +84,7 @@ async fn a_check_reads_from_disk_and_not_from_caches() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_check_names_the_node_with_a_damaged_table() {
+async fn a_check_names_the_node_with_a_damaged_table_heavy() {
     let site = Site::start("check-disk", 3).await;
     site.ok("cluster transfer 1");
     // The damage must be in rows that nothing else reads: a node that meets it stops.

@@ -45,7 +45,7 @@ async fn an_outage_of_s3_is_retried_and_is_no_corruption() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_age_survives_restarts_and_a_leader_with_another_store() {
+async fn the_age_survives_restarts_and_a_leader_with_another_store_heavy() {
     let scenario = Scenario::begin("backup-age");
     let launch = continuous(3, scenario.dir().join("store").display());
     let mut site = Site::launch(scenario, launch).await;
@@ -71,7 +71,7 @@ async fn the_age_survives_restarts_and_a_leader_with_another_store() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_finds_reports_and_repairs_corruption() {
+async fn a_node_finds_reports_and_repairs_corruption_heavy() {
     let scenario = Scenario::begin("backup-self-check");
     let launch = continuous(1, scenario.dir().join("store").display());
     let site = Site::launch(scenario, launch).await;

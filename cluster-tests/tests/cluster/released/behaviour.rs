@@ -11,7 +11,7 @@ use cluster_tests::transcript::Transcript;
 use super::{path, read};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn scripts_and_commands_of_0_1_work() {
+async fn scripts_and_commands_of_0_1_work_heavy() {
     let scenario = Scenario::begin("released-behaviour");
     scenario.phase("start three nodes");
     let mut cluster = Launch::of(3).start(&scenario).await;

@@ -56,7 +56,7 @@ async fn data_of_the_latest_release_opens_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn data_of_earlier_releases_opens_whole() {
+async fn data_of_earlier_releases_opens_whole_heavy() {
     for release in earlier() {
         opens_whole(release).await;
     }
@@ -89,14 +89,14 @@ async fn opens_whole(release: &Release) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn backups_restore_whole() {
+async fn backups_restore_whole_heavy() {
     for release in RELEASES.iter().filter(|release| release.cluster_version >= 2) {
         restores_whole(release, "backup", &[]).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn encrypted_backups_restore_whole() {
+async fn encrypted_backups_restore_whole_heavy() {
     for release in RELEASES.iter().filter(|release| release.cluster_version >= 4) {
         restores_whole(release, "backup-encrypted", &["--backup-key-file", "backup.key"]).await;
     }
@@ -146,7 +146,7 @@ async fn restores_whole(release: &Release, archive: &str, options: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn exports_of_every_format_import_whole() {
+async fn exports_of_every_format_import_whole_heavy() {
     let scenario = Scenario::begin("released-export");
     let cluster = Launch::of(1).start(&scenario).await;
     for release in RELEASES.iter().filter(|release| release.cluster_version >= 2) {
@@ -179,7 +179,7 @@ fn exports_of(release: &Release) -> Vec<PathBuf> {
 
 /// Compares the responses with those that each release gave after it had imported its exports.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn imported_buckets_work_as_in_their_release() {
+async fn imported_buckets_work_as_in_their_release_heavy() {
     for release in RELEASES.iter().filter(|release| release.cluster_version >= 4) {
         let scenario = Scenario::begin("released-import");
         scenario.phase(&format!("import the exports of {}", release.name));

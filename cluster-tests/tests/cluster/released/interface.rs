@@ -121,10 +121,13 @@ fn commands_and_their_options_are_still_there() {
     let mut missing = Vec::new();
     let text = read_all("interface/cli.txt");
     let mut commands = 0;
+    // Most commands are in every release, so each is run only once.
+    let mut helps = BTreeMap::new();
     for section in text.split("== kvdb ").skip(1) {
         let (args, then) = section.split_once('\n').expect("a command has its help below it");
-        let today = run(&args.split_whitespace().collect::<Vec<_>>());
-        let found = Help::parse(then).missing_in(&Help::parse(&today));
+        let today =
+            helps.entry(args).or_insert_with(|| run(&args.split_whitespace().collect::<Vec<_>>()));
+        let found = Help::parse(then).missing_in(&Help::parse(today));
         missing.extend(found.into_iter().map(|found| format!("kvdb {args}: {found}")));
         commands += 1;
     }

@@ -131,7 +131,7 @@ async fn metrics(cluster: &Cluster) -> BTreeSet<String> {
 
 /// Finds the lines in the sources, because most tell of failures that are hard to cause.
 #[test]
-fn every_log_line_stays_under_the_filter_of_its_module() {
+fn every_log_line_stays_under_the_filter_of_its_module_heavy() {
     let sources = tidy::read(&Scenario::checkout(), "src", &[".rs"]);
     let known = read_all("interface/log.txt");
     let lost: Vec<_> = log_lines(&known)

@@ -309,7 +309,7 @@ fn a_partial_import_cannot_be_resumed() {
 proptest! {
     /// The model is the order of each queue.
     #[test]
-    fn only_the_first_job_of_a_queue_is_active(actions in prop::collection::vec((0..4u8, 0..6u8, 0..2usize, any::<bool>()), 1..60)) {
+    fn only_the_first_job_of_a_queue_is_active_heavy(actions in prop::collection::vec((0..4u8, 0..6u8, 0..2usize, any::<bool>()), 1..60)) {
         let (mut bucket, mut queues) = (Bucket::new(), [Vec::new(), Vec::new()]);
         for (action, job, queue, flag) in actions {
             let (name, queue_name) = (job.to_string(), ["q", "q1"][queue]);

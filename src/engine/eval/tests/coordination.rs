@@ -121,7 +121,7 @@ impl Leader {
 
 // apache/artemis#2700, sidekiq/sidekiq#5917, zoolutions/pgbus#389
 #[test]
-fn the_counts_follow_every_change_across_an_upgrade() {
+fn the_counts_follow_every_change_across_an_upgrade_heavy() {
     for seed in 0..8 {
         let (mut leader, mut random, mut taken) =
             (Leader::new(), fastrand::Rng::with_seed(seed), Vec::new());
@@ -412,7 +412,7 @@ fn an_exhausted_job_of_a_failed_batch_does_not_hide_the_next() {
 }
 
 #[test]
-fn a_backlog_far_above_any_quota_can_be_drained() {
+fn a_backlog_far_above_any_quota_can_be_drained_heavy() {
     for [max_keys, max_bytes, node_keys, node_bytes] in
         [[1, 0, 0, 0], [0, 1, 0, 0], [0, 0, 1, 0], [0, 0, 0, 1]]
     {

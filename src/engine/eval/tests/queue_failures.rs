@@ -115,7 +115,7 @@ fn simulate(mut leader: Leader, consumer: Consumer, fault: Fault) -> ([u64; 3], 
 }
 
 #[test]
-fn no_fault_of_any_consumer_loses_a_good_job_or_delays_it_for_long() {
+fn no_fault_of_any_consumer_loses_a_good_job_or_delays_it_for_long_heavy() {
     use {Consumer::*, Fault::*};
     let mut wrong = Vec::new();
     for (consumer, fault, stay, dead, wait_max) in [

@@ -101,7 +101,7 @@ fn run(
 }
 
 #[test]
-fn a_random_value_stays_with_its_item_and_no_request_is_sent_twice() {
+fn a_random_value_stays_with_its_item_and_no_request_is_sent_twice_heavy() {
     let (items, mut rng) = (["a", "b", "c"], fastrand::Rng::with_seed(1));
     for (_, function) in FUNCTIONS {
         let mut skipped_after_sending = 0;

@@ -398,7 +398,7 @@ fn judge(outcome: &Outcome) -> TestCaseResult {
 }
 
 #[test]
-fn no_program_harms() {
+fn no_program_harms_heavy() {
     fuzz(150, program(), |program: String| {
         let source = format!("{PREAMBLE}{program}");
         let mut world = field();

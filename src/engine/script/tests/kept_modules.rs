@@ -216,7 +216,7 @@ fn difference(seed: u64, calls: u64) -> Option<String> {
 }
 
 #[test]
-fn fuzz_a_kept_vm_gives_the_results_of_a_new_one() {
+fn fuzz_a_kept_vm_gives_the_results_of_a_new_one_heavy() {
     // Each round of `make fuzz` sets another seed.
     let first = std::env::var("PROPTEST_RNG_SEED").map_or(0, |seed| seed.parse().unwrap());
     assert_eq!((first..first + 12).find_map(|seed| difference(seed, 60)), None);

@@ -13,7 +13,7 @@ fn timed() -> World {
 }
 
 #[test]
-fn endless_loops_end_at_the_limit_of_steps() {
+fn endless_loops_end_at_the_limit_of_steps_heavy() {
     for source in [
         "while true do end",
         "repeat until false",
@@ -196,7 +196,7 @@ fn library_functions_end_in_time_timed() {
 }
 
 #[test]
-fn bytecode_and_the_cache_have_a_maximum_size() {
+fn bytecode_and_the_cache_have_a_maximum_size_heavy() {
     use crate::script::luau::cache::CACHE_BYTES_MAX;
     use crate::script::luau::compile::{BYTECODE_BYTES_MAX, check_size};
     assert!(check_size(vec![0; BYTECODE_BYTES_MAX]).is_ok());

@@ -93,7 +93,7 @@ fn is_memory_limit(outcome: &Outcome) -> bool {
 }
 
 #[test]
-fn fuzz_a_script_meets_the_limit_or_is_unaffected_by_it() {
+fn fuzz_a_script_meets_the_limit_or_is_unaffected_by_it_heavy() {
     let (runs, limited) = (Cell::new(0), Cell::new(0));
     fuzz(30, (scripts(), vec(0..1000usize, POSITIONS)), |(source, positions)| {
         let free = limited_to(1 << 30).run(&source);
@@ -190,7 +190,7 @@ fn closing_a_coroutine_returns_its_error() {
 }
 
 #[test]
-fn host_functions_survive_running_out_of_references() {
+fn host_functions_survive_running_out_of_references_heavy() {
     run_out_of_references(1 << 16);
 }
 

@@ -184,7 +184,7 @@ fn a_coroutine_catches_errors_through_the_sandbox_too() {
 }
 
 #[test]
-fn limits_cannot_be_caught_around_a_module() {
+fn limits_cannot_be_caught_around_a_module_heavy() {
     for (source, limit) in [
         ("while true do end", "fuel"),
         ("pcall(function() while true do end end) kvdb.set('a', 'b')", "fuel"),

@@ -90,7 +90,7 @@ fn a_slow_host_function_after_a_long_loop_is_listed() {
 }
 
 #[test]
-fn a_long_call_looks_up_its_line_only_now_and_then() {
+fn a_long_call_looks_up_its_line_only_now_and_then_heavy() {
     const TURNS: u64 = 100_000;
     for (setup, statement) in [
         ("", "math.random(10)"),

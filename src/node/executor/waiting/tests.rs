@@ -236,7 +236,7 @@ fn callers_whose_timeout_just_suffices_recover_from_any_disturbance_that_ends() 
 }
 
 #[test]
-fn most_of_the_capacity_stays_useful_under_overload() {
+fn most_of_the_capacity_stays_useful_under_overload_heavy() {
     for (cost, timeout) in [(30, 1000), (30, 300), (30, 5000), (300, 1000), (1500, 5000)] {
         for tenths in [12, 20, 30, 50] {
             let load = stream(cost * 10 / tenths, cost, timeout);

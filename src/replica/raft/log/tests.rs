@@ -128,7 +128,7 @@ impl StoreBuilder<TypeConfig, LogStore, Machine, TempDir> for Stores {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn passes_the_suite_of_openraft() {
+async fn passes_the_suite_of_openraft_heavy() {
     Suite::test_all(Stores).await.unwrap();
 }
 

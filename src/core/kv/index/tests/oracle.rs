@@ -276,7 +276,7 @@ impl World {
 }
 
 #[test]
-fn queries_equal_a_sorted_list_of_the_records() {
+fn queries_equal_a_sorted_list_of_the_records_heavy() {
     let seeds = std::env::var("KVDB_TEST_INDEX_SEEDS").map_or(4, |seeds| seeds.parse().unwrap());
     for seed in 0..seeds {
         println!("seed {seed}");

@@ -124,7 +124,7 @@ fn a_renamed_index_keeps_its_rules() {
 }
 
 #[test]
-fn a_partial_word_with_many_completions_in_long_records_stays_within_the_limit() {
+fn a_partial_word_with_many_completions_in_long_records_stays_within_the_limit_heavy() {
     let mut db = Db::of_version("5");
     db.create("i", "r words(t)");
     let text = (0..20).map(|n| format!("w{n} ")).collect::<String>() + &"x ".repeat(6000);

@@ -93,7 +93,7 @@ fn crash_at_every_step(seed: u64) {
 }
 
 #[test]
-fn the_log_keeps_what_it_has_acknowledged_wherever_the_power_fails() {
+fn the_log_keeps_what_it_has_acknowledged_wherever_the_power_fails_heavy() {
     (0..40).for_each(crash_at_every_step);
     for mutant in [Mutant::AckBeforeFsync, Mutant::VoteUnsynced] {
         PLANTED.set(Some(mutant));
