@@ -18,6 +18,7 @@ const CRATES: &[Root<'_>] = &[
     ("kvdb_http", "src/http/lib.rs"),
     ("kvdb", "src/lib.rs"),
     ("kvdb_client", "src/clients/rust/src/lib.rs"),
+    ("kvdb_protocol", "src/clients/rust/protocol/lib.rs"),
     ("cluster_tests", "cluster-tests/src/lib.rs"),
     ("", "cluster-tests/bench/src/lib.rs"),
 ];
@@ -351,8 +352,10 @@ fn every_file_is_compiled() {
 /// A crate with other features is another build of it, and of all that depends on it: the database itself.
 #[test]
 fn tests_and_product_use_the_same_builds_of_crates() {
-    let (product, tests) =
-        (features_by_crate("normal,build"), features_by_crate("normal,build,dev"));
+    let (product, tests) = (
+        features_by_crate("--workspace", "normal,build"),
+        features_by_crate("--workspace", "normal,build,dev"),
+    );
     assert!(product.len() > 100, "{product:?}");
     // Only the feature `testing` is meant to differ.
     let differ = product.difference(&tests).filter(|name| !name.starts_with("kvdb-core "));
@@ -362,10 +365,18 @@ fn tests_and_product_use_the_same_builds_of_crates() {
     assert_none(&failures.collect::<Vec<_>>());
 }
 
+#[test]
+fn the_lowest_crate_needs_no_http_client() {
+    let crates = features_by_crate("--package=kvdb-core", "normal").into_iter();
+    let found = crates
+        .filter(|line| ["reqwest", "hyper", "rustls"].iter().any(|name| line.starts_with(name)));
+    assert_none(&found.map(|line| format!("kvdb-core depends on {line}")).collect::<Vec<_>>());
+}
+
 /// Each crate with its version and features, by `cargo tree` along these kinds of edges.
-fn features_by_crate(edges: &str) -> BTreeSet<String> {
+fn features_by_crate(packages: &str, edges: &str) -> BTreeSet<String> {
     let tree = Command::new(env!("CARGO"))
-        .args(["tree", "--locked", "--offline", "--workspace", "--prefix", "none"])
+        .args(["tree", "--locked", "--offline", packages, "--prefix", "none"])
         .args(["--format", "{p} [{f}]", "--edges", edges])
         .current_dir(checkout())
         .output()

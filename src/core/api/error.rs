@@ -1,7 +1,7 @@
-//! Gives each error its code. The table of codes is in the client crate, so that both ends read the same one.
+//! Gives each error its code. The table of codes is in `kvdb-protocol`, so that both ends read the same one.
 
-use kvdb_client::internal::Classify;
-pub use kvdb_client::{Applied, ErrorCode};
+use kvdb_protocol::codes::Classify;
+pub use kvdb_protocol::codes::{Applied, ErrorCode};
 
 use crate::error::{Error, Missing};
 

@@ -1,6 +1,6 @@
 //! Paths, query parameters and header names.
 
-pub use kvdb_client::internal::paths::{
+pub use kvdb_protocol::paths::{
     APPLIED, CURSOR, EXPIRES_AT, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL, LIVEZ, RENEW, REVISION,
     SNAPSHOT, pair, parameter,
 };

@@ -1,7 +1,7 @@
 //! Gives errors their reasons, which tell apart those that share a code.
 
-pub use kvdb_client::ErrorReason;
-use kvdb_client::internal::Classify;
+use kvdb_protocol::codes::Classify;
+pub use kvdb_protocol::reason::ErrorReason;
 
 use crate::error::{Error, LeaseConflict, Missing, TRANSACTION_WRITES};
 

@@ -3,7 +3,6 @@
 
 mod client;
 mod clock;
-mod codes;
 mod dead;
 mod error;
 mod events;
@@ -15,7 +14,6 @@ mod list;
 mod liveness;
 mod lock;
 mod queue;
-mod reason;
 mod retry;
 mod script;
 mod take;
@@ -28,13 +26,14 @@ mod wire;
 mod worker;
 
 #[doc(hidden)]
-pub mod paths;
-#[doc(hidden)]
 pub mod tls;
 #[doc(hidden)]
 pub mod transport;
 
 pub use bytes::Bytes;
+#[doc(hidden)]
+pub use kvdb_protocol::paths;
+use kvdb_protocol::{codes, reason};
 pub use rustls;
 
 pub use self::client::{Bucket, Client};

@@ -1,4 +1,4 @@
-//! The paths and header names that this crate needs. The server uses the same constants.
+//! The paths and header names that the client needs. The server uses the same constants.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
@@ -37,6 +37,7 @@ pub fn parameter(bytes: &[u8]) -> String {
 }
 
 /// Encodes a key or a name as one segment of a path.
-pub(crate) fn segment(bytes: &[u8]) -> String {
+#[must_use]
+pub fn segment(bytes: &[u8]) -> String {
     percent_encode(bytes, SEGMENT).to_string()
 }
