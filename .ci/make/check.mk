@@ -25,9 +25,9 @@ release-check: ## Run every check, with fresh seeds or SEED=n; three to four hou
 		"fuzz SEED=$$seed" "operations SEED=$$seed SEEDS=40" \
 		"jepsen FAILPOINTS=1 MINUTES=5 SEED=$$seed" "jepsen PROGRESS=1 SEED=$$seed" "mutants SEED=$$seed" package-test test-shipped
 
-.PHONY: test-all
-test-all: build setup-nextest setup-tests ## Run `make test`, the heavy tests, and the unit tests of the HTTP layer and the command line
-	@KVDB_TEST_IN_MEMORY=1 $(NEXTEST) --tests
+.PHONY: test-heavy
+test-heavy: build setup-nextest setup-tests ## Run the heavy tests, and the unit tests of the HTTP layer and the command line
+	@KVDB_TEST_IN_MEMORY=1 $(NEXTEST) --tests -E 'test(/_heavy$$/) | package(=kvdb) | package(=kvdb-http)'
 
 .PHONY: test-extra
 test-extra: build setup-nextest setup-released setup-clients ## Run the tests that CI adds: time limits, the upgrade from the latest release, samples of the outside suites
@@ -39,7 +39,7 @@ test-nightly: build setup-nextest setup-released setup-clients setup-generated #
 
 # Fewer tests run at once than in `make test`, because a leader that waits too long for a core is now replaced.
 .PHONY: test-default-election
-test-default-election: build setup-nextest setup-tests ## Run the cluster tests of `make test-all` with the default election timeout; needs an idle machine
+test-default-election: build setup-nextest setup-tests ## Run the cluster tests of `make test test-heavy` with the default election timeout; needs an idle machine
 	@KVDB_TEST_DEFAULT_ELECTION=1 $(NEXTEST) --test cluster --test-threads 2 $(T)
 
 # One run for each suite, because each has its own pytest.ini.

@@ -12,7 +12,7 @@ pub fn sized<T>(small: T, full: T) -> T {
     if env::var_os("KVDB_TEST_FULL").is_some() { full } else { small }
 }
 
-/// Returns the variables that make nodes tolerate a busy machine in the cluster tests of `make test-all`. Flags override them.
+/// Returns the variables that make nodes tolerate a busy machine in the cluster tests of `make test`. Flags override them.
 ///
 /// With the default options, a leader that gets no core for 1.2 seconds is replaced, which fails the requests of that
 /// moment, and any script that waits 100 ms for a core adds an entry to its bucket's log. A killed leader is still
