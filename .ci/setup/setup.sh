@@ -131,6 +131,7 @@ install_group() {
         KVDB_TOOLS=${KVDB_TOOLS:-$cache/tools} .ci/setup/tools.sh "$source" "${arguments[@]}" && continue
         case $source in
             conda | pinned) rest+=" (from conda-forge, with micromamba)" ;;
+            unstable) rest="${rest% *} (from Debian unstable)" ;;
             packages) rest="the tools of $rest" ;;
         esac
         [ "$need" = optional ] || die "could not install $rest"
@@ -152,7 +153,7 @@ install_each() {
 # Prints the systemd services that exist, of those that come with the packages of tools.txt.
 services() {
     command -v systemctl >/dev/null || return 0
-    systemctl list-unit-files --no-legend {caddy,etcd,haproxy,nginx,prometheus}.service \
+    systemctl list-unit-files --no-legend {caddy,haproxy,nginx,prometheus}.service \
         2>/dev/null | cut -d ' ' -f 1 || true
 }
 
