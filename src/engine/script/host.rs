@@ -270,6 +270,17 @@ impl Host {
         }
     }
 
+    /// Ends the call with its response. That needs an exception, which costs more than a short script, unless the script returns anyway.
+    pub(super) fn exit(&self, lua: &Lua) -> mlua::Result<()> {
+        if self.budget.sampler.is_on()
+            || !self.layout.get().is_some_and(|layout| layout.is_last_statement(lua))
+        {
+            return Err(self.budget.stop());
+        }
+        self.budget.refund_step();
+        Ok(())
+    }
+
     /// As [`Host::or_message`], but raises the message.
     pub(super) fn or_raise<T>(
         &self,

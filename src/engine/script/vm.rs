@@ -145,6 +145,11 @@ impl Vm {
     }
 
     #[cfg(test)]
+    pub(super) fn forget_layout(&self) {
+        assert!(self.host.layout.take().is_some());
+    }
+
+    #[cfg(test)]
     pub(super) fn vms_made(&self) -> u64 {
         self.vms_made
     }
@@ -193,8 +198,11 @@ impl Instance {
             .as_ref()
             .is_some_and(|error| !matches!(error, Error::Overloaded(_) | Error::NotInMemory));
         let broken = is_fatal || ended.as_ref().is_err_and(is_out_of_memory);
-        let ended =
-            ended.map(|value| host.doubts.borrow_mut().note_returned(&call.call.name, &value));
+        let ended = ended.map(|value| {
+            if !session.answer.has_ended() {
+                host.doubts.borrow_mut().note_returned(&call.call.name, &value);
+            }
+        });
         let ended = outcome(host, lua, &mut session, fatal, ended);
         let handoff = session.answer.handoff.as_ref();
         let ended = ended.and(host.doubts.take().settle(handoff, &mut session.log));

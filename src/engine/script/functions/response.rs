@@ -117,7 +117,7 @@ fn redirect(host: &Host, lua: &Lua, (url, code): (Value, Value)) -> mlua::Result
     answer.set_status(code);
     answer.set_header("location", Some(url)).map_err(|error| host.budget.fail(error))?;
     answer.exit();
-    Err(host.budget.stop())
+    host.exit(lua)
 }
 
 fn exit(host: &Host, lua: &Lua, code: Value) -> mlua::Result<()> {
@@ -133,7 +133,7 @@ fn exit(host: &Host, lua: &Lua, code: Value) -> mlua::Result<()> {
         answer.set_status(code);
     }
     answer.exit();
-    Err(host.budget.stop())
+    host.exit(lua)
 }
 
 fn abort(host: &Host, lua: &Lua, (code, message): (Value, Value)) -> mlua::Result<()> {
@@ -160,7 +160,7 @@ fn abort(host: &Host, lua: &Lua, (code, message): (Value, Value)) -> mlua::Resul
         host.advise(lua, "`kvdb.abort` discards the writes in spite of `kvdb.commit()`: end with `kvdb.exit` or `kvdb.respond` to keep them")?;
     }
     host.session()?.answer.abort(status, message);
-    Err(host.budget.stop())
+    host.exit(lua)
 }
 
 /// Reads `kvdb.status`.

@@ -300,6 +300,11 @@ impl Budget {
         stopped_error()
     }
 
+    /// Lets the next step be free.
+    pub(in crate::script) fn refund_step(&self) {
+        self.fuel.set(self.fuel.get().saturating_add(1));
+    }
+
     /// Ends the call because it has no memory left.
     pub(in crate::script) fn out_of_memory(&self) -> mlua::Error {
         self.fail(self.memory_error())

@@ -70,7 +70,15 @@ struct Closure {
 struct State([usize; 4], *const CallInfo);
 
 #[repr(C)]
-struct CallInfo([usize; 5], c_int);
+struct CallInfo {
+    _slots_and_code: [usize; 4],
+    next_instruction: *const u32,
+    wanted_results: c_int,
+}
+
+/// The opcodes with which a function ends.
+const CLOSE_UPVALUES: u8 = 11;
+const RETURN: u8 = 22;
 
 unsafe extern "C" {
     /// Unlike a comparison of slices, it may read the padding of values.
@@ -97,14 +105,22 @@ impl Layout {
         load: impl FnOnce(&str) -> mlua::Result<Function>,
     ) -> mlua::Result<Option<Self>> {
         let probe = load(PROBE)?;
-        let wanted = lua.create_function(|lua, expected: c_int| {
+        let last_instruction = std::cell::Cell::new(None);
+        let wanted = lua.create_function(move |lua, expected: c_int| {
             // SAFETY: the thread is larger than `State`. Its frame is read only if it lies in the thread's array of frames.
             let is_right = lua.exec_raw_lua(|lua| unsafe {
                 let (state, words) = (lua.state().cast::<State>(), lua.state().cast::<usize>());
                 let frames = *words.add(8)..*words.add(7);
                 frames.len() < 1 << 16
                     && frames.contains(&(*state).1.addr())
-                    && (*(*state).1).1 == expected
+                    && (*(*state).1).wanted_results == expected
+                    && {
+                        // No other field of the caller's frame advances by a few instructions from one call to the next.
+                        let next = (*(*state).1.sub(1)).next_instruction.addr();
+                        last_instruction
+                            .replace(Some(next))
+                            .is_none_or(|last| (last + 4..last + 32).contains(&next))
+                    }
             });
             is_right.then_some(()).ok_or(mlua::Error::StackError)
         })?;
@@ -141,7 +157,23 @@ impl Layout {
     /// Returns true if the caller of the running host function takes at most one result.
     pub(in crate::script) fn wants_one_result(self, lua: &Lua) -> bool {
         // SAFETY: the layout is verified, and a running thread always has a frame.
-        lua.exec_raw_lua(|lua| matches!(unsafe { (*(*lua.state().cast::<State>()).1).1 }, 0 | 1))
+        lua.exec_raw_lua(|lua| {
+            matches!(unsafe { (*(*lua.state().cast::<State>()).1).wanted_results }, 0 | 1)
+        })
+    }
+
+    /// Returns true if the top level of the script has called the running host function, and returns right after it.
+    pub(in crate::script) fn is_last_statement(self, lua: &Lua) -> bool {
+        // SAFETY: the layout is verified. The outermost frame of a call is its script, whose code ends with `RETURN`.
+        !is_in_coroutine(lua)
+            && lua.exec_raw_lua(|lua| unsafe {
+                let own = (*lua.state().cast::<State>()).1;
+                // Operators and loops also call functions, but take a fixed number of results.
+                ffi::lua_stackdepth(lua.state()) == 2 && (*own).wanted_results <= 0 && {
+                    let next = (*own.sub(1)).next_instruction;
+                    *next.add(usize::from(*next as u8 == CLOSE_UPVALUES)) as u8 == RETURN
+                }
+            })
     }
 
     /// Asks `step` before the interrupt that mlua has set, with the memory in use. If it returns true, the step is done.

@@ -113,6 +113,38 @@ fn redirect_sets_status_and_location() {
 }
 
 #[test]
+fn a_call_ends_in_the_same_way_with_and_without_an_exception() {
+    let [mut quick, mut plain] = [(); 2].map(|()| world().strict());
+    plain.vm.forget_layout();
+    for end in
+        ["kvdb.exit(201)", "kvdb.respond(201, {1})", "kvdb.abort(409, 'x')", "kvdb.redirect('/')"]
+    {
+        for place in [
+            "END",
+            "return END",
+            "return {err = 'x'}, END",
+            "local value = {err = 'x'} END return value",
+            "local n = 0 local function f() n += 1 end f() END",
+            "if kvdb.now() > 0 then END else LATE end",
+            "END LATE",
+            "do local n = 0 f = function() n += 1 end END end LATE",
+            "for i = 1, 2 do kvdb.set('i', i) END end",
+            "function f() END end f() LATE",
+            "pcall(function() END end) LATE",
+            "coroutine.wrap(function() END end)() LATE",
+        ] {
+            let source = format!("kvdb.set('a', 1) {place}")
+                .replace("END", end)
+                .replace("LATE", "kvdb.set('late', 1)");
+            let [own, expected] = [&mut quick, &mut plain]
+                .map(|world| world.run(&source))
+                .map(|ran| (golden(&ran), ran.cost.fuel, ran.log));
+            assert_eq!(own, expected, "{source}");
+        }
+    }
+}
+
+#[test]
 fn writes_are_kept_below_status_400_or_with_commit() {
     let set = "kvdb.set('a', 'b') ";
     for (end, kept) in [

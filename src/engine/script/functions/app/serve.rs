@@ -40,7 +40,7 @@ pub(in crate::script::functions) fn register(
     let respond = move |host: &Host, lua: &Lua, (code, value): (Value, Value)| {
         set_json(host, lua, &mark, status(lua, &code)?, &value)?;
         host.session()?.answer.exit();
-        Err::<(), _>(host.budget.stop())
+        host.exit(lua)
     };
     kvdb.raw_set("respond", function(lua, host, respond)?)?;
     kvdb.raw_set("watch", function(lua, host, watch)?)
