@@ -307,6 +307,16 @@ async fn existing_values_change_only_on_request() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_row_is_written_after_a_rejected_one() {
+    let shop = Shop::start("load-order", Launch::of(1)).await;
+    shop.ok("index create shop slugs slug --prefix doc: --unique");
+    let row = |id: u32| format!("{}\n", json!({"id": id, "slug": if id == 700 { 0 } else { id }}));
+    shop.write("docs.jsonl", (0..2000).map(row).collect::<String>());
+    shop.fails("load shop docs.jsonl --key-field id --prefix doc:", "At least 700 of 2000 rows");
+    assert_eq!(shop.stored("doc:").await.len(), 700);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_load_survives_its_own_kill_and_that_of_the_leader_sized_timed() {
     let mut shop = Shop::start("load-kills", Launch::of(3)).await;
     let expected: BTreeMap<_, _> =

@@ -260,7 +260,9 @@ impl Sink for Batcher<'_> {
                 .map_err(|error| format!("a temporary file: {error}"))?;
         }
         let bytes = row.key.len() + row.value.len();
-        if self.rows.len() >= BATCH_ROWS_MAX || self.bytes + bytes > BATCH_BYTES {
+        // Each batch after the first leaves room for a check that the one before it was written.
+        let rows_max = BATCH_ROWS_MAX - usize::from(self.count > BATCH_ROWS_MAX as u64);
+        if self.rows.len() >= rows_max || self.bytes + bytes > BATCH_BYTES {
             self.flush()?;
         }
         self.bytes += bytes;

@@ -187,7 +187,7 @@ impl Parser<'_> {
             .map_err(serde_json::Error::io)?
             > 0
             && line.ends_with(b"\n")
-            && let Ok(record) = serde_json::from_slice(&line)
+            && let Ok(record) = kvdb_core::kv::json::parse(&line)
         {
             self.take::<serde_json::Error>(None, record)?;
             place.line.set(place.line.get() + 1);
@@ -209,7 +209,8 @@ impl Parser<'_> {
     ) -> std::result::Result<(), E> {
         self.place.bytes.set(0);
         self.count += 1;
-        let line = self.place.line.get() - record.get().matches('\n').count() as u64;
+        let line = self.place.line.get()
+            - memchr::memchr_iter(b'\n', record.get().as_bytes()).count() as u64;
         let row = match (self.format, name.clone()) {
             (Format::Etcd, _) => self.etcd(line, record),
             (Format::Consul, _) => self.consul(line, record),
@@ -255,7 +256,9 @@ impl Parser<'_> {
 
     /// Reads an object with a key field, or a pair.
     fn record(&mut self, line: u64, record: &RawValue) -> Result<Row> {
-        if let Ok((key, value)) = serde_json::from_str::<(&RawValue, &RawValue)>(record.get()) {
+        if record.get().starts_with('[')
+            && let Ok((key, value)) = serde_json::from_str::<(&RawValue, &RawValue)>(record.get())
+        {
             return match (key.get(), value.get()) {
                 ("\"key\"", "\"value\"") if line == 1 => {
                     Err("it is a header: remove it".to_owned())
@@ -520,7 +523,7 @@ fn stored(value: &RawValue) -> Result<String> {
             .map_err(|_| "a string has half of a surrogate pair".to_owned());
     }
     if memchr::memchr3(b' ', b'\n', b'\t', value.get().as_bytes()).is_none()
-        && !value.get().contains('\r')
+        && memchr::memchr(b'\r', value.get().as_bytes()).is_none()
     {
         return Ok(value.get().to_owned());
     }

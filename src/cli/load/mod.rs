@@ -2,6 +2,9 @@
 //!
 //! It reads the file twice, in constant memory. The first pass finds mistakes and conflicts before anything is written.
 //! The second skips the keys that have their value already, so a rerun continues where an interrupted one stopped.
+//!
+//! If all keys are new, two batches are in flight. To keep the file's order, the later one checks that the last key of the earlier
+//! one has the next revision as its version. That also fails if another client has written to the bucket in between.
 
 mod coverage;
 mod csv;
@@ -18,6 +21,7 @@ mod tests;
 mod wrapped;
 
 use clap::Args;
+use futures::stream::{FuturesOrdered, StreamExt};
 use kvdb_core::kv::index::IndexState;
 
 use self::coverage::Coverage;
@@ -30,6 +34,10 @@ use super::terminal::key_encoding::bucket_name;
 use crate::cli::client::Client;
 
 type Result<T> = std::result::Result<T, CliError>;
+
+/// A batch that was sent ahead in vain costs as much credit as this many others earn. Without credit, none is sent ahead.
+const MISS_COST: u64 = 4;
+const CREDIT: u64 = 16 * MISS_COST;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -191,8 +199,32 @@ impl Load {
             false => Existing::Compared,
         };
         let (mut batches, progress) = (input.read(false)?, StatusLine::alone());
-        while let Some(rows) = batches.next().await {
-            target.write(&rows, existing, &mut |rows, present| tally.add(rows, present)).await?;
+        let (mut sent, mut last_row, mut revision) = (FuturesOrdered::new(), None, None::<u64>);
+        let mut credit = if existing == Existing::Unexpected { CREDIT } else { 0 };
+        loop {
+            while (sent.is_empty() || (sent.len() == 1 && revision.is_some()))
+                && let Some(rows) = batches.next().await
+            {
+                let expected = revision.filter(|_| !sent.is_empty()).map(|known| known + 1);
+                let after = std::mem::replace(&mut last_row, rows.last().cloned()).zip(expected);
+                sent.push_back(async move {
+                    (
+                        if credit > 0 { target.try_insert(&rows, after).await } else { Ok(None) },
+                        rows,
+                    )
+                });
+            }
+            let Some((inserted, rows)) = sent.next().await else { break };
+            revision = inserted?;
+            if revision.is_some() {
+                credit += 1;
+                tally.add(&rows, &vec![Present::No; rows.len()]);
+            } else {
+                credit = credit.min(CREDIT).saturating_sub(MISS_COST);
+                target
+                    .write(&rows, existing, &mut |rows, present| tally.add(rows, present))
+                    .await?;
+            }
             progress.show(&format!("loading: {} of {total} rows", tally.rows));
             if let Some(row) = tally.first_different.as_ref().filter(|_| !self.keep_existing) {
                 return Err(conflict(tally, row, "the bucket has changed meanwhile: "));

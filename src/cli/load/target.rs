@@ -6,6 +6,7 @@ use bytes::Bytes;
 use kvdb_core::api::{ErrorReason, KeyValue};
 use kvdb_core::kv::Results;
 use kvdb_core::kv::index::IndexInfo;
+use serde::de::IgnoredAny;
 
 use super::rows::{Expiry, Row, excerpt};
 use crate::cli::client::retry;
@@ -37,6 +38,7 @@ pub(super) enum Existing {
 enum Operation<'r> {
     Get(&'r Row),
     CheckAbsent(&'r Row),
+    CheckVersion(&'r Row, u64),
     Set(&'r Row),
     Increment(&'r Row),
 }
@@ -113,6 +115,23 @@ impl Target<'_> {
         }
     }
 
+    /// Inserts a batch if all its keys are missing, and if the row `after` has that version. Returns the new revision, or
+    /// `None` if the batch needs [`Target::write`].
+    pub(super) async fn try_insert(
+        &self,
+        rows: &[Row],
+        after: Option<(Row, u64)>,
+    ) -> Result<Option<u64>> {
+        let order = after.iter().map(|(row, version)| Operation::CheckVersion(row, *version));
+        match self.transact(order.chain(rows.iter().flat_map(guarded))).await {
+            Ok(response) => Ok(serde_json::from_slice::<Results<IgnoredAny>>(&response)
+                .ok()
+                .map(|all| all.revision)),
+            Err(failure) if status(&failure) == Some(409) || depends_on_rows(&failure) => Ok(None),
+            Err(failure) => Err(failure),
+        }
+    }
+
     /// Writes the rows whose keys are missing. A check guards each, so neither a retry nor a race overwrites anything.
     async fn insert(&self, rows: &[Row], existing: Existing) -> Result<Vec<Present>> {
         let mut first: Option<Vec<Present>> = None;
@@ -122,10 +141,8 @@ impl Target<'_> {
                 _ => self.compare(rows).await?,
             };
             let missing = rows.iter().zip(&present).filter(|(_, present)| **present == Present::No);
-            let guarded =
-                missing.flat_map(|(row, _)| [Operation::CheckAbsent(row), Operation::Set(row)]);
             let written = if present.contains(&Present::No) {
-                self.transact(guarded).await.map(drop)
+                self.transact(missing.flat_map(|(row, _)| guarded(row))).await.map(drop)
             } else {
                 Ok(())
             };
@@ -180,12 +197,20 @@ impl Target<'_> {
     }
 }
 
+fn guarded(row: &Row) -> [Operation<'_>; 2] {
+    [Operation::CheckAbsent(row), Operation::Set(row)]
+}
+
 impl Operation<'_> {
     /// Appends its JSON. Base64 needs no escapes, and building a tree of values would take longer than the node's work.
     fn write(&self, body: &mut String) {
         let (start, row) = match self {
             Operation::Get(row) => (r#"{"get_base64":""#, row),
             Operation::CheckAbsent(row) => (r#"{"version":null,"check_base64":""#, row),
+            Operation::CheckVersion(row, version) => {
+                body.push_str(&format!(r#"{{"version":{version}"#));
+                (r#","check_base64":""#, row)
+            }
             Operation::Set(row) => (r#"{"set_base64":""#, row),
             Operation::Increment(row) => (r#"{"incr_base64":""#, row),
         };

@@ -165,7 +165,7 @@ fn is_bulk(head: &RequestHead) -> Result<bool> {
 }
 
 fn parse_steps(body: &Bytes, value_bytes_max: usize) -> Result<(Vec<BatchOperation>, Ignored)> {
-    let body: Body<'_> = serde_json::from_slice(without_bom(body)).map_err(|e| {
+    let body: Body<'_> = kvdb_core::kv::json::parse(without_bom(body)).map_err(|e| {
         if e.to_string().starts_with(TOO_MANY) {
             let text = format!("a transaction has at most {BATCH_OPERATIONS_MAX} operations");
             return Error::invalid(text);

@@ -129,8 +129,6 @@ pub(super) struct Db {
     was_waiting: AtomicBool,
     pub(super) compaction_limit: CompactionLimit,
     pub(super) space_waits: SpaceWaits,
-    /// True while new table files go into the block cache.
-    pub(super) fills_cache: AtomicBool,
     /// True once another database has replaced this one.
     deletes_on_drop: AtomicBool,
     /// Deleted ranges that still take space on disk.
@@ -178,7 +176,6 @@ impl Db {
             was_waiting: AtomicBool::new(false),
             compaction_limit: CompactionLimit::new(tuning.level_bytes()),
             space_waits: SpaceWaits::default(),
-            fills_cache: AtomicBool::new(false),
             deletes_on_drop: AtomicBool::new(false),
             removed: Mutex::default(),
         }

@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use rocksdb::perf::{PerfStatsLevel, set_perf_stats};
 use rocksdb::{DBPinnableSlice, ErrorKind, ReadOptions, ReadTier};
 
 use super::threads::run_blocking;
@@ -74,7 +75,11 @@ impl ReadTime {
         &self,
         get: impl Fn(ReadOptions) -> Found<'db>,
     ) -> Result<Option<Bytes>, rocksdb::Error> {
-        Ok(self.pinned(get)?.map(|bytes| Bytes::copy_from_slice(&bytes)))
+        // Only scans read RocksDB's counters.
+        set_perf_stats(PerfStatsLevel::Disable);
+        let found = self.pinned(get);
+        set_perf_stats(PerfStatsLevel::EnableCount);
+        Ok(found?.map(|bytes| Bytes::copy_from_slice(&bytes)))
     }
 
     fn pinned<'db>(&self, get: impl Fn(ReadOptions) -> Found<'db>) -> Found<'db> {

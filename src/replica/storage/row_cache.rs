@@ -22,7 +22,7 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, Hasher, RandomState};
 use std::ops::RangeInclusive;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use kvdb_core::encoding::shared_copy;
@@ -138,6 +138,8 @@ pub(super) struct RowCache {
     begun: AtomicU64,
     /// Number of the last commit that is done.
     done: AtomicU64,
+    /// True while the caches also take data that nobody has read yet.
+    pub(super) is_eager: AtomicBool,
 }
 
 impl RowCache {
@@ -148,6 +150,7 @@ impl RowCache {
             seed: RandomState::new().hash_one(0),
             begun: AtomicU64::new(0),
             done: AtomicU64::new(0),
+            is_eager: AtomicBool::new(false),
         }
     }
 
@@ -180,15 +183,15 @@ impl RowCache {
         }
     }
 
-    /// Begins a commit: its rows replace cached ones. Rows that are not cached are left out, because nobody
-    /// has read them: a leader reads each row before it writes it, and on a follower few rows are read at
-    /// all. The caller then writes the rows to RocksDB and calls [`RowCache::end_commit`].
+    /// Begins a commit: its rows replace cached ones. Other keys are added only to an eager cache, because on a follower
+    /// few rows are read at all. The caller then writes the rows to RocksDB and calls [`RowCache::end_commit`].
     pub(super) fn begin_commit(
         &self,
         rows: impl IntoIterator<Item = (impl AsRef<[u8]>, Option<impl AsRef<[u8]>>)>,
     ) {
         let commit = self.begun.fetch_add(1, Ordering::AcqRel) + 1;
         assert_eq!(commit, self.last_commit() + 1, "a database has one writer");
+        let is_eager = self.is_eager.load(Ordering::Relaxed);
         for (key, value) in rows {
             let (key, value) = (key.as_ref(), value.as_ref().map(AsRef::as_ref));
             if keyspace::is_read_once(key) {
@@ -197,7 +200,7 @@ impl RowCache {
             let hash = self.hash(key);
             let mut shard = self.shard(hash);
             *shard.written(hash) = commit;
-            if !shard.contains(hash) {
+            if !(is_eager && keyspace::is_in_table(key, Table::Key) || shard.contains(hash)) {
                 continue;
             }
             if is_kept(key, value) {

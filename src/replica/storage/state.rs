@@ -85,7 +85,7 @@ impl State {
         Ok(())
     }
 
-    /// Has flushes and compactions put their blocks into the cache, for as long as all data fits. Otherwise only reads fill it.
+    /// Has commits, flushes and compactions fill the caches, for as long as all data fits. Otherwise only reads fill them.
     pub fn keep_cache_warm(&self, is_wanted: bool) -> Result<()> {
         let db = self.db();
         let bytes = db
@@ -93,7 +93,7 @@ impl State {
             .property_int_value(rocksdb::properties::LIVE_SST_FILES_SIZE)
             .map_err(storage_error)?;
         let fills = is_wanted && bytes < Some(self.tuning.memory_bytes as u64 / EXPANSION);
-        if db.fills_cache.swap(fills, Ordering::Relaxed) == fills {
+        if db.row_cache.is_eager.swap(fills, Ordering::Relaxed) == fills {
             return Ok(());
         }
         let option = format!(

@@ -125,6 +125,8 @@ pub(in crate::kv) fn run(operations: &[BatchOperation], txn: &mut Transaction) -
         let text = format!("a transaction has at most {BATCH_OPERATIONS_MAX} operations");
         return Err(Error::invalid(text));
     }
+    let sets = operations.iter().filter(|own| matches!(own, BatchOperation::Set { .. }));
+    txn.expect_keys(sets.map(|operation| operation.key().bytes()))?;
     let (mut results, mut bytes) = (Vec::with_capacity(operations.len()), 0);
     for operation in operations {
         let result = operation.run(txn)?;
@@ -148,7 +150,7 @@ impl BatchOperation {
             BatchOperation::Set { key, value, content_type, lifetime } => {
                 check_expiry(*lifetime, txn.now())?;
                 let content_type = checked_content_type(content_type.as_deref())?;
-                txn.set(key, value.clone(), content_type, *lifetime)?;
+                txn.set_borrowed(key, value, content_type.as_deref(), *lifetime)?;
                 result.version = Some(txn.revision());
             }
             BatchOperation::Delete { key } => result.deleted = Some(txn.delete(key)?),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::Transaction;
+use super::{Transaction, scanned};
 use crate::encoding;
 use crate::error::{Error, Result};
 use crate::kv::keyspace::{self, Row, Table};
@@ -116,11 +116,15 @@ impl Transaction {
     pub fn list(&mut self, range: &ListRange, limit: usize) -> Result<Vec<(Bytes, Record)>> {
         let (start, end) = range.bounds();
         let (mut found, mut stepped, mut saw_pending_expiry) = (Vec::new(), 0, false);
-        let (now, settled) = (self.now, self.overlay.now());
+        let (now, settled, mut seen) = (self.now, self.overlay.now(), Vec::new());
         let mut pairs = self.merged(Table::Key, &start, end.as_deref(), range.reverse);
         while found.len() < limit {
             let Some(pair) = pairs.next() else { break };
             let (name, value) = pair?;
+            let is_small = value.as_ref().map_or(0, Bytes::len) <= scanned::ROW_BYTES_MAX;
+            if !self.readonly && seen.len() == stepped && stepped < scanned::ROWS_MAX && is_small {
+                seen.push((name.clone(), value.clone()));
+            }
             stepped += 1;
             if self.reads + stepped > TRANSACTION_READS_MAX {
                 break;
@@ -133,6 +137,7 @@ impl Transaction {
             }
         }
         drop(pairs);
+        self.note_listed(seen, range.reverse);
         self.saw_pending_expiry |= saw_pending_expiry;
         self.reads += stepped;
         self.trace.iter_mut().for_each(|trace| found.iter().for_each(|(key, _)| trace.add(key)));

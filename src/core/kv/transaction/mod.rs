@@ -20,6 +20,7 @@ mod keys;
 pub(super) mod merge;
 pub mod overlay;
 mod proposed_rows;
+mod scanned;
 mod settings;
 
 use std::borrow::Cow;
@@ -86,6 +87,7 @@ pub struct Transaction {
     /// The keys that were read last, as they were before this transaction. Most scripts write what they have just read, and
     /// a write needs the row that it replaces.
     recent: VecDeque<(Row, Option<Bytes>)>,
+    scanned: Option<Box<scanned::Scanned>>,
     now: u64,
     pub clock: u64,
     saw_pending_expiry: bool,
@@ -123,6 +125,7 @@ impl Transaction {
             reads: 0,
             key_writes: 0,
             recent: VecDeque::new(),
+            scanned: None,
             now,
             saw_pending_expiry: false,
             readonly: false,
@@ -153,7 +156,7 @@ impl Transaction {
 
     /// Reads through a wrapper of the view from now on, including the rows that were kept from earlier reads.
     pub(super) fn replace_view(&mut self, view: SharedView) {
-        (self.view, self.policy, self.catalog) = (view, None, None);
+        (self.view, self.policy, self.catalog, self.scanned) = (view, None, None, None);
         self.recent.clear();
         (self.overlay.setup, self.overlay.leaves) = (None, None);
     }
@@ -324,7 +327,8 @@ impl Transaction {
         {
             return Ok(value.clone());
         }
-        store::row(&*self.view, self.bucket, row)
+        let scanned = self.scanned.as_ref().and_then(|scanned| scanned.get(row));
+        scanned.map_or_else(|| store::row(&*self.view, self.bucket, row), Ok)
     }
 
     /// Sets a row, or deletes it if `value` is `None`.
