@@ -37,6 +37,8 @@ pub struct Added {
     pub bytes: u64,
     /// The latest restorable time, in milliseconds since 1970.
     pub until: u64,
+    /// The last log entry that is stored.
+    pub index: u64,
     /// Losses that were found, and new timelines.
     pub warnings: Vec<String>,
 }
@@ -117,6 +119,7 @@ impl<S: Source> Round<'_, S> {
             return Ok(false);
         }
         timeline.write_checked(&self.writer.store, checked).await?;
+        self.added.index = checked.end.index;
         self.added.until = timeline.bases.last().map_or(0, |base| timeline.reach(base).time);
         self.writer.known = Some(timeline);
         Ok(true)

@@ -120,10 +120,7 @@ async fn attempt(
     let is_healthy = || server.node.group().corruption().is_none();
     match endpoint.runs {
         Runs::Probe | Runs::Node => return run_here(server, head, body, endpoint).await,
-        Runs::Replica
-            if server.node.group().quarantine().is_some()
-                && backup::is_rescue(head, endpoint.id) =>
-        {
+        Runs::Replica if backup::is_rescue(head, endpoint.id) && !is_healthy() => {
             return run_here(server, head, body, endpoint).await;
         }
         Runs::Replica => {

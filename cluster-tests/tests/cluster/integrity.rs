@@ -200,6 +200,9 @@ async fn corrupt_and_resync(scenario: &Scenario, cluster: &mut Cluster, node: u6
     assert!(why.contains("is damaged"), "{why}");
     let metrics = cluster.http.get(cluster.at(node, "/metrics")).expect(200).await.text();
     assert!(metrics.contains("\nkvdb_data_damaged 1\n"), "{metrics}");
+    // After a rollback of another voter, the node that differs may have the only copy of acknowledged writes.
+    let rescue = |id| cluster.cli(id, &["bucket", "export", BUCKET, "--quarantined"]);
+    assert!(rescue(node).stdout.contains("pears") && !rescue(other).success, "{:?}", rescue(node));
     restart_and_resync(scenario, cluster, node, other).await;
 }
 

@@ -71,6 +71,8 @@ impl Create {
         let progress = |bytes| line.show(&format!("{} copied", mebibytes(bytes)));
         let added = writer.add(node, self.full, &progress).await?;
         drop(line);
+        // This tells the node what is stored. If it fails, `kvdb cluster compact` only keeps waiting, and says so.
+        let _ = node.copy_log(added.index + 1).await;
         added.warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
         let time = if self.follow { format!("{} ", show(wall_ms())) } else { String::new() };
         if let Some(base) = &added.base {

@@ -94,7 +94,7 @@ Examples:
 
 The keys of the policy and the tokens are left out.")]
     Export {
-        /// Export the data of the quarantined node at --url, which may differ from the cluster's. The admin key may do that too.
+        /// Export the data of the quarantined or damaged node at --url, which may differ from the cluster's. The admin key may do that too.
         #[arg(long)]
         quarantined: bool,
         /// Name of the bucket.

@@ -62,7 +62,8 @@ pub(crate) async fn check(client: &Client) -> Result<(), CliError> {
         },
         Some(MemberStatus { id, url, data: Some(DataState::Damaged), .. }) => {
             Err(CliError::Other(format!(
-                "the data of node {id} is corrupt: resync it with `kvdb cluster renew{}`",
+                "the data of node {id} is corrupt: resync it with `kvdb cluster renew{}`. If another node was started from an old copy \
+                 of its disk, first save this one's data with `kvdb bucket export --quarantined`",
                 client.at(url).printed_options()
             )))
         }

@@ -131,7 +131,7 @@ parameters! {
     WATCH: query "watch", Flag, "Stream changes instead of listing";
     SINCE: query "since", Integer(u64::MAX), "With `watch`: start after this revision";
     EXPORT: query "export", Flag, "Export the whole bucket instead of listing";
-    QUARANTINED: query "quarantined", Flag, "Export the data of this quarantined node, which may differ from the cluster's";
+    QUARANTINED: query "quarantined", Flag, "Export the data of this quarantined or damaged node, which may differ from the cluster's";
     FROM: query "from", Integer(u64::MAX), "The first log entry";
     CONFIRM: query "confirm", Text, "The name of the bucket again. A strict bucket is deleted only with it";
     POLICY: query "policy", Flag, "Return the policy";

@@ -23,20 +23,21 @@ const PARTS: HeaderValue = HeaderValue::from_static("application/octet-stream");
 
 /// `GET /-/backup/state`: the description of the state in JSON, then all of its rows.
 pub(crate) async fn state(server: &Arc<ServerState>, head: &RequestHead) -> Outcome {
-    let (permit, fetched) = (server.admission.admit_backup()?, note_when_fetched(server).await?);
-    Ok(until_revoked(
-        server,
-        head,
-        response(server.node.services().backups.copy_state().await?, permit, fetched),
-    ))
+    let permit = server.admission.admit_backup()?;
+    let parts = server.node.services().backups.copy_state().await?;
+    Ok(until_revoked(server, head, response(parts, permit)))
 }
 
 /// `GET /-/backup/log?from=INDEX`: the applied entries of the log from there on.
 pub(crate) async fn log(server: &Arc<ServerState>, head: &RequestHead) -> Outcome {
     let from = head.query.count("from", 0)? as u64;
-    let (permit, fetched) = (server.admission.admit_backup()?, note_when_fetched(server).await?);
-    match server.node.services().backups.copy_log(from).await? {
-        Some(parts) => Ok(until_revoked(server, head, response(parts, permit, fetched))),
+    let (permit, backups) = (server.admission.admit_backup()?, &server.node.services().backups);
+    match backups.copy_log(from).await? {
+        Some(parts) => {
+            // The client may discard what is sent, or fail to store it. It surely has what it no longer asks for.
+            backups.note_fetched(from.saturating_sub(1));
+            Ok(until_revoked(server, head, response(parts, permit)))
+        }
         None => {
             let text =
                 format!("entry {from} is no longer in this node's log: a new base is needed");
@@ -45,7 +46,7 @@ pub(crate) async fn log(server: &Arc<ServerState>, head: &RequestHead) -> Outcom
     }
 }
 
-/// Returns true for an export that asks for the data of a quarantined node.
+/// Returns true for an export that asks for the data of a quarantined or damaged node.
 pub(crate) fn is_rescue(head: &RequestHead, endpoint: &str) -> bool {
     endpoint == "exportBucket" && head.query.flag("quarantined")
 }
@@ -53,9 +54,9 @@ pub(crate) fn is_rescue(head: &RequestHead, endpoint: &str) -> bool {
 /// `GET /BUCKET/?export`: a bucket as lines of JSON, for its owner.
 pub(crate) async fn export(server: &Arc<ServerState>, head: &RequestHead) -> Outcome {
     let bucket = head.bucket()?;
-    if head.query.flag("quarantined") && server.node.group().quarantine().is_none() {
+    if head.query.flag("quarantined") && server.node.group().corruption().is_none() {
         return Err(Error::Conflict(
-            "this node is not quarantined: use the URL of the one that is".to_owned(),
+            "this node is not quarantined or damaged: use the URL of the one that is".to_owned(),
         )
         .into());
     }
@@ -100,27 +101,12 @@ fn until_revoked(server: &Arc<ServerState>, head: &RequestHead, response: Respon
     response.map(|body| Body::from_stream(body.into_data_stream().map(check)))
 }
 
-/// Returns a function which notes that the client has all entries up to now.
-async fn note_when_fetched(server: &ServerState) -> Result<impl Fn() + Send + use<>, Error> {
-    let index =
-        kvdb_replica::raft::applied_index(&*server.node.group().linearizable_view().await?.0)?;
-    let backups = server.node.services().backups.clone();
-    Ok(move || backups.note_fetched(index))
-}
-
-fn response(
-    parts: PartStream,
-    permit: OwnedSemaphorePermit,
-    at_end: impl Fn() + Send + 'static,
-) -> Response {
-    let pieces = stream::unfold((parts, permit, at_end), async |(mut parts, permit, at_end)| {
+fn response(parts: PartStream, permit: OwnedSemaphorePermit) -> Response {
+    let pieces = stream::unfold((parts, permit), async |(mut parts, permit)| {
         let part = parts.recv().await?;
-        if part.is_empty() {
-            at_end();
-        }
         let length = u32::try_from(part.len()).unwrap_or(u32::MAX).to_le_bytes();
         let piece: Bytes = [&length, &part[..]].concat().into();
-        Some((Ok::<_, std::io::Error>(piece), (parts, permit, at_end)))
+        Some((Ok::<_, std::io::Error>(piece), (parts, permit)))
     });
     let mut response = respond(StatusCode::OK, PARTS, Bytes::new());
     *response.body_mut() = Body::from_stream(pieces);

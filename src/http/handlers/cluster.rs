@@ -89,9 +89,11 @@ pub(crate) async fn snapshot(server: &ServerState) -> Outcome {
 
 /// `POST /-/cluster/compact`.
 pub(crate) async fn compact(server: &ServerState, body: &mut RequestBody) -> Outcome {
-    let body = body.read().await?;
-    let options =
-        (!body.is_empty()).then(|| parse_json(&body, r#"{"ignore_backup":false}"#)).transpose()?;
+    let (body, example) = (body.read().await?, r#"{"ignore_backup":false}"#);
+    // serde would also read the options from an array.
+    let parse =
+        || parse_json::<serde_json::Map<_, _>>(&body, example).and(parse_json(&body, example));
+    let options = (!body.is_empty()).then(parse).transpose()?;
     Ok(with_applied(
         response::json(&server.node.begin_compaction(options.unwrap_or_default()).await?)?,
         Applied::Yes,

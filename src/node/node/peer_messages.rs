@@ -85,7 +85,7 @@ pub(super) struct About {
     /// The digests of its state at some recent indexes.
     pub(super) digests: BTreeMap<u64, String>,
     pub(super) compaction: Option<Compaction>,
-    /// The last entry that `kvdb backup create` has fetched from it.
+    /// The last entry that `kvdb backup create` has reported to it as stored.
     pub(super) fetched_index: Option<u64>,
 }
 

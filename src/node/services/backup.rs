@@ -50,7 +50,7 @@ impl Backups {
         Backups { group, meter: Arc::default(), fetched: fetched.into() }
     }
 
-    /// The last entry that a client has fetched for its backup. `kvdb cluster compact` keeps the later ones.
+    /// The last entry that a client has stored in its backup. `kvdb cluster compact` keeps the later ones.
     pub fn fetched_index(&self) -> Option<u64> {
         Some(self.fetched.load(Ordering::Relaxed)).filter(|index| *index > 0)
     }
@@ -219,9 +219,10 @@ impl Backups {
         for_old_command: bool,
     ) -> std::result::Result<PartStream, Failure> {
         let missing = || Error::not_found(Missing::Bucket, name.as_str());
-        let (view, now) = match self.group.quarantine() {
-            Some(_) => (self.group.state().view(), self.group.now_ms()),
-            None => self.group.linearizable_view().await?,
+        let is_rescue = self.group.corruption().is_some();
+        let (view, now) = match is_rescue {
+            true => (self.group.state().view(), self.group.now_ms()),
+            false => self.group.linearizable_view().await?,
         };
         let bucket = store::bucket_id(&*view, name)?.ok_or_else(missing)?;
         let mut txn = transaction::read_only(view.clone(), bucket, now)?.ok_or_else(missing)?;
@@ -229,20 +230,27 @@ impl Backups {
         let owned =
             credential.map_or(Ok(()), |own| grant(&mut txn, own)?.check_owner_or(&[Role::Export]));
         owned.map_err(|error| Failure::at(revision, error))?;
-        Ok(self.send_parts(move |send| export(&view, bucket, now, 0, for_old_command, send)))
+        Ok(self.stream(is_rescue, move |send| export(&view, bucket, now, 0, for_old_command, send)))
     }
 
-    /// Runs a function on a thread of its own, which hands over parts. It may end early if they are no longer taken. They break
-    /// off once this node's data counts as damaged: what was copied from it would pass for sound. The function's
-    /// result is kept until all parts are taken.
     fn send_parts<T>(
         &self,
+        work: impl FnOnce(Sink<'_>) -> Result<T> + Send + 'static,
+    ) -> PartStream {
+        self.stream(false, work)
+    }
+
+    /// Runs a function on a thread of its own, which hands over parts. It may end early if they are no longer taken. Except in a
+    /// rescue, they break off once this node's data counts as damaged: what was copied from it would pass for sound. The function's
+    /// result is kept until all parts are taken.
+    fn stream<T>(
+        &self,
+        is_rescue: bool,
         work: impl FnOnce(&mut dyn FnMut(Bytes) -> bool) -> Result<T> + Send + 'static,
     ) -> PartStream {
         let (parts, taken) = mpsc::channel(PARTS_MAX);
         let (host, damage) = (self.group.host().clone(), self.group.follow_corruption());
         // A new copy of the data mends nothing that was copied before.
-        let is_rescue = self.group.quarantine().is_some();
         let is_sound = move || {
             is_rescue || damage.borrow().is_none() && !damage.has_changed().unwrap_or(false)
         };

@@ -154,6 +154,18 @@ async fn a_follower_catches_up_over_2_mbit_per_second_timed_nightly() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_stays_while_one_entry_crosses_thin_links_for_long_timed_nightly() {
+    let scenario = Scenario::begin("thin-links");
+    let mut fixture = Fixture::start(&scenario, Launch::of(3)).await;
+    let (leader, term, started) = (fixture.leader, fixture.term().await, Instant::now());
+    fixture.relay.set_all(Link { bits_per_second: Some(600_000), ..Link::default() });
+    fixture.put(leader, "large").body(random_value(1_000_000)).outcome().await;
+    fixture.put(leader, "small").must(PATIENCE).await;
+    assert!(started.elapsed() > Duration::from_secs(10), "the links were not throttled");
+    assert_eq!(fixture.term().await, term);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_migration_does_100_keys_per_round_trip_timed_nightly() {
     // On a shorter link, this would measure the processor instead of the size of a batch.
     const ROUND_TRIP: Duration = Duration::from_millis(100);

@@ -82,3 +82,21 @@ async fn a_compaction_erases_old_values_under_load_and_keeps_the_backup_whole() 
     let list = site.ok("backup list store").stdout;
     assert_eq!(list.matches("from=").count(), 1, "the backup has a gap: {list}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_compaction_waits_until_a_backup_on_demand_has_stored_the_log_heavy() {
+    let site = Site::start("erasure-on-demand", 1).await;
+    site.ok("backup create store");
+    site.ok("set shop apples 4");
+    let mut compaction = site.kvdb("cluster compact").spawn().unwrap();
+    site.until_served(1, "/-/cluster", "waits for the backup").await;
+    for download in ["/-/backup/log?from=1", "/-/backup/state"] {
+        site.cluster.admin("GET", 1, download, "").await;
+    }
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    site.ok("backup create store");
+    assert!(compaction.wait().unwrap().success());
+    site.ok("backup create store");
+    let list = site.ok("backup list store").stdout;
+    assert_eq!(list.matches("from=").count(), 1, "the backup has a gap: {list}");
+}

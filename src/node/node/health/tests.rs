@@ -72,6 +72,13 @@ fn only_the_voter_that_cannot_store_entries_may_stop() {
 }
 
 #[test]
+fn a_voter_with_an_expired_peer_certificate_may_not_stop_because_it_could_not_rejoin() {
+    let mut facts = cluster(3);
+    facts.members[2].about.condition.peer_certificate_ends = Some(1);
+    assert_eq!(summary(&facts), ("degraded certificate".to_owned(), 0, vec![]));
+}
+
+#[test]
 fn a_voter_that_can_lead_must_remain() {
     let mut facts = cluster(3);
     facts.members[1].about.data = Some(DataState::Damaged);

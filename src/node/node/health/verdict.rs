@@ -122,7 +122,7 @@ impl Member {
                 is(DataState::Damaged),
                 CannotLead,
                 "damaged",
-                "has corrupt data: run `kvdb cluster renew` on it",
+                "has corrupt data: run `kvdb cluster renew` on it. After a rollback of another node, first see docs/guides/recovery.md",
             ),
             (condition.clock_is_off, CannotLead, "clock", "has a wrong clock: correct it"),
             (
