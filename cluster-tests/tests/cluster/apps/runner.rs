@@ -191,7 +191,8 @@ fn the_example_apps_pass_their_tests_heavy() {
         let example = Scenario::checkout().join("deploy/examples").join(name);
         for command in ["check", "test"] {
             let output = CliOutput::of(project.command(command).arg(&example));
-            assert!(output.success, "{}{}", output.stdout, output.stderr);
+            let printed = output.stdout + &output.stderr;
+            assert!(output.success && !printed.contains("warning:"), "{name}: {printed}");
         }
     }
 }

@@ -61,6 +61,8 @@ async fn check(side: &Side, bucket: &str) {
         ("anonymous", String::new(), 403),
         ("revoked", revoked, 401),
         ("neighbour", token(side, "neighbour execute --name checkout"), 401),
+        ("admin key", cluster_tests::launch::ADMIN_KEY.to_owned(), 401),
+        ("role", own("logs,jobs --name kim"), 403),
         ("bare name", "checkout".to_owned(), 401),
     ];
     side.call(&format!("PUT /{bucket}/n")).body("0").expect(200).await;
@@ -104,13 +106,16 @@ async fn check(side: &Side, bucket: &str) {
 async fn only_the_owner_and_the_listed_tokens_call_a_script() {
     let scenario = Scenario::begin("script-tokens");
     let old = Side::start(&scenario, "old", Launch::of(3)).await;
-    let new = Side::start(&scenario, "new", Launch::of(1)).await;
+    let new = Side::start(&scenario, "new", Launch::of(2)).await;
     let keys = "--secret-key s --write-key w --read-key r --signing-key g";
     for side in [&old, &new] {
         side.ok(&format!("bucket create --id neighbour {keys}"));
     }
     old.create_shop();
     push(&old, &["checkout"]).await;
+    // An upload and a rollback keep the list.
+    old.call("PUT /shop/scripts/add").body("kvdb.print(0)").expect(200).await;
+    old.ok("script rollback shop add");
     check(&old, "shop").await;
 
     let file = scenario.dir().join("export").display().to_string();

@@ -232,6 +232,7 @@ fn items_and_fields_are_checked_and_converted_like_parameters() {
         for (declared, value, expected) in [
             (seats, r#"[7,"7",9007199254740993]"#, "[7,7,9007199254740993]"),
             (seats, "[]", "[]"),
+            ("{'list', of = 'string'}", r#""undefined""#, "`p` must be a list, in JSON"),
             (seats, "[7,0]", "`p` item 2 must be at least 1"),
             (seats, "[null,7]", "`p` item 1 is missing"),
             (
@@ -284,16 +285,28 @@ fn items_and_fields_are_checked_and_converted_like_parameters() {
 
 #[test]
 fn input_that_is_not_read_is_logged() {
+    const FORM: &str = "application/x-www-form-urlencoded";
     let world = &mut world().strict();
     for (media, body, flag, more, value, logged) in [
-        ("application/x-www-form-urlencoded", "\u{feff}{\"v\":true}", "", "", "true", ""),
+        (FORM, "v", "", "", "false", "a bare `v`"),
+        (FORM, "x=1&v", "", "", "false", "a bare `v`"),
+        (FORM, "v=&vv[]=1", "", "", "false", ""),
+        (FORM, "v[]=true", "", "", "false", "`v[…]`"),
+        (FORM, "v[0]=true", "", "", "false", "`v[…]`"),
+        (FORM, r#"[{"v":true,"a":"b=c"}]"#, "", "", "false", FORM),
+        (FORM, "\u{feff}{\"v\":true}", "", "", "true", ""),
         ("text/plain", "v=true", "", "", "false", "`text/plain`"),
         ("text/json", "{\"v\":true}", "", "", "false", "`text/json`"),
         ("text/csv", "a,b", "", "local _ = kvdb.req.body", "false", ""),
-        ("", "", "v", "", "false", "`?v`"),
+        ("", "", "v", "", "false", "a bare `v`"),
         ("", "{\"v\":\"secret\"}", "", "", "`v` must be true or false\n", "has rejected a call: v"),
     ] {
         let headers = [("content-type".into(), media.into())].into();
+        let pairs = body
+            .split('&')
+            .filter(|_| media == FORM)
+            .map(|own| own.split_once('=').unwrap_or((own, "")));
+        world.vars = pairs.map(|(name, value)| (name.into(), value.into())).collect();
         world.request = HttpRequest {
             body: body.into(),
             headers,

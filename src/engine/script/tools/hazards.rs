@@ -47,7 +47,7 @@ pub fn likely_hazards(source: &str) -> Vec<Finding> {
         .filter_map(|call| code.check_results(*call))
         .chain(unchecked)
         .chain(early_exits(&tokens))
-        .chain(regular_expressions(&tokens))
+        .chain(regular_expressions(source, &tokens))
         .collect();
     findings.sort_by_key(|finding| finding.span.start);
     findings

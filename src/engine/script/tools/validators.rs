@@ -13,7 +13,7 @@ pub(super) fn early_exits(tokens: &[Located<'_>]) -> Vec<Finding> {
     let (mut blocks, mut findings, mut rejects, mut open_values) =
         (Vec::new(), Vec::new(), false, 0);
     let is_rejection = |(_, token): &Located<'_>| matches!(token, Word(word) if matches!(*word, "abort" | "error") || word.parse().is_ok_and(|status: u16| (400..600).contains(&status)));
-    let mut value_at = 0;
+    let (mut value_at, mut iterator) = (0, None);
     for (at, located @ (start, token)) in tokens.iter().enumerate() {
         let (Word(word), (before, after), is_in_loop) =
             (*token, tokens.split_at(at), blocks.last() == Some(&true))
@@ -24,6 +24,12 @@ pub(super) fn early_exits(tokens: &[Located<'_>]) -> Vec<Finding> {
             is_rejection(located) || rejects && !matches!(word, "then" | "else" | "do" | "end");
         match (word, before) {
             ("do", [.., (_, Word("kvdb")), _, (_, Word("changes")), _, _]) => blocks.push(true),
+            ("changes", [.., (_, Word(name)), (_, Sign("=")), (_, Word("kvdb")), _]) => {
+                iterator = Some(*name)
+            }
+            ("do", [.., (_, Word("in")), (_, Word(name))]) if iterator == Some(*name) => {
+                blocks.push(true)
+            }
             // An `if` that is a value has an `else`, and no `end`.
             ("if", [.., (_, Sign(sign))]) if !matches!(*sign, ")" | "]" | "}" | ";" | "`") => {
                 open_values += 1
@@ -57,7 +63,7 @@ pub(super) fn early_exits(tokens: &[Located<'_>]) -> Vec<Finding> {
     findings
 }
 
-pub(super) fn regular_expressions(tokens: &[Located<'_>]) -> Vec<Finding> {
+pub(super) fn regular_expressions(source: &str, tokens: &[Located<'_>]) -> Vec<Finding> {
     let is_count = |rest: &str| {
         rest.split_once('}').is_some_and(|(count, _)| {
             count.split_terminator(',').next().is_some_and(|least| least.parse::<u32>().is_ok())
@@ -68,13 +74,18 @@ pub(super) fn regular_expressions(tokens: &[Located<'_>]) -> Vec<Finding> {
             || text.replace("%{", "").split('{').skip(1).any(is_count)
     };
     let declares = tokens.iter().any(|(_, token)| matches!(token, Text("string" | "string?")));
-    let check = |window: &[Located<'_>]| match window {
-        [(_, Sign("," | "{")), (_, Word("pattern")), (_, Sign("=")), (at, Text(text))]
-            if declares && is_foreign(text) =>
-        {
-            Some(Finding { span: *at..at + text.len(), message: REGULAR_EXPRESSION.to_owned() })
-        }
-        _ => None,
+    let check = |window: &[Located<'_>]| {
+        let [(_, Sign("," | "{")), (_, Word("pattern")), (_, Sign("=")), (at, value)] = window
+        else {
+            return None;
+        };
+        let text = match value {
+            Text(text) => text,
+            Sign("[[") => source.get(*at..)?.split("]]").next()?.split("]=").next()?,
+            _ => return None,
+        };
+        (declares && is_foreign(text))
+            .then(|| Finding { span: *at..at + text.len(), message: REGULAR_EXPRESSION.to_owned() })
     };
     tokens.windows(4).filter_map(check).collect()
 }
@@ -96,9 +107,11 @@ mod tests {
             ("if x then kvdb.status = 422 return end", 0),
             ("table.sort(t, function(a, b) if a then return b end end)", 0),
         ] {
-            let source =
-                format!("if z then return end for c in kvdb.changes() do {body} end return");
-            assert_eq!(early_exits(&tokens(&source)).len(), expected, "{body}");
+            for start in ["for c in kvdb.changes()", "local all = kvdb.changes() for c in all"] {
+                let source =
+                    format!("if z then return end {start} do {body} end for c in t do return end");
+                assert_eq!(early_exits(&tokens(&source)).len(), expected, "{source}");
+            }
         }
     }
 
@@ -110,8 +123,16 @@ mod tests {
             .into_iter()
             .chain(["%d+", r"[^\n]+", "{%w+}", "%{1}", "%b{}"].map(|own| (own, 0)))
         {
-            let source = format!("kvdb.input({{p = {{'string', pattern = '{pattern}'}}}})");
-            assert_eq!(regular_expressions(&tokens(&source)).len(), expected, "{pattern}");
+            for (open, close) in [("'", "'"), ("[[", "]]"), ("[=[", "]=]")] {
+                let source = format!(
+                    "kvdb.input({{p = {{'string', pattern = {open}{pattern}{close}}}}}) t = {{1}}"
+                );
+                assert_eq!(
+                    regular_expressions(&source, &tokens(&source)).len(),
+                    expected,
+                    "{source}"
+                );
+            }
         }
     }
 }

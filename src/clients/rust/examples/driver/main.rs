@@ -341,6 +341,12 @@ async fn run(bucket: &Bucket, step: &Json) -> Result<Json> {
         Some(body) => {
             bucket.run_with_body(&script, &args, "application/octet-stream", body).await?
         }
+        None if step["options"]["consistency"] == "stale" => {
+            let min_revision = step["options"]["minRevision"].as_u64().unwrap_or(0);
+            bucket
+                .run_with_options(&script, &args, &ReadOptions { stale: true, min_revision })
+                .await?
+        }
         None => bucket.run(&script, &args).await?,
     };
     let response = if step["options"]["check"] == true { response.check()? } else { response };

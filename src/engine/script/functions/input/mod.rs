@@ -61,6 +61,7 @@ pub(super) fn register(
 #[derive(Default)]
 struct Sources {
     request: Option<Arc<HttpRequest>>,
+    is_form: bool,
     /// True if the body is JSON, but `kvdb.var` has it as a form.
     is_also_form: bool,
     /// The media type of a body that has no parameters which can be read.
@@ -112,12 +113,13 @@ impl Sources {
         };
         let is_read = body.is_empty()
             || is_json
-            || is_form && body.contains(&b'=')
+            || is_form && body.contains(&b'=') && json_start(body) != Some(b'[')
             || is_line
             || media == "multipart/form-data";
         Ok(Sources {
             unread: (!is_read).then_some(media),
             request: Some(request),
+            is_form: is_form && !is_json,
             is_also_form: is_form && is_json,
             ..sources
         })
@@ -164,21 +166,31 @@ impl Sources {
         host: &Host,
         lua: &Lua,
         name: &str,
-        is_absent: bool,
+        texts: &[Given],
     ) -> mlua::Result<()> {
-        if self
-            .request
-            .as_ref()
-            .is_some_and(|request| request.flags.iter().any(|flag| flag == name))
+        let Some(request) = &self.request else { return Ok(()) };
+        let is_blank = matches!(texts, [Given::Text(text)] if text.is_empty());
+        let mut pairs = request.body.trim_ascii().split(|byte| *byte == b'&').take(PARAMETERS_MAX);
+        if request.flags.iter().any(|flag| flag == name)
+            || is_blank && self.is_form && pairs.any(|pair| pair == name.as_bytes())
         {
-            return host.hint(
-                lua,
-                &format!(
-                    "`kvdb.input` takes `?{name}` as blank, and not as true: send `{name}=true`"
-                ),
+            let text = format!(
+                "`kvdb.input` takes a bare `{name}` as blank, and not as true: send `{name}=true`"
             );
+            return host.hint(lua, &text);
         }
-        let Some(media) = self.unread.as_ref().filter(|_| is_absent && host.wants_advice()) else {
+        if !texts.is_empty() || !host.wants_advice() {
+            return Ok(());
+        }
+        let has_brackets =
+            |own: &str| own.strip_prefix(name).is_some_and(|rest| rest.starts_with('['));
+        if host.session()?.vars.keys().take(PARAMETERS_MAX).any(|own| has_brackets(own)) {
+            let text = format!(
+                "`kvdb.input` does not read `{name}[…]`: repeat `{name}` itself, or send JSON"
+            );
+            return host.hint(lua, &text);
+        }
+        let Some(media) = &self.unread else {
             return Ok(());
         };
         if host
@@ -245,7 +257,7 @@ fn read(
         let value = match &rule {
             Ok(rule) => {
                 let mut texts = sources.texts_of(host, name)?;
-                sources.warn_if_unread(host, lua, name, texts.is_empty())?;
+                sources.warn_if_unread(host, lua, name, &texts)?;
                 rule.gather(&mut texts)?;
                 rule.apply(texts.into_iter().chain(sources.field(stack, key)?))?
             }

@@ -217,11 +217,11 @@ impl<'r> Rule<'r> {
             Given::Text(text) if self.kind == Type::List && !text.is_empty() => Some(text),
             _ => None,
         });
-        // JavaScript sends these for an array or a missing value, and without `of` nothing else would reject them.
+        // JavaScript sends these for a missing value or an array. With `of`, a comma may belong to the only item.
         if let [Given::Text(text)] = &values[..]
             && self.kind == Type::List
-            && self.of.is_none()
-            && (text.contains(&b',') || matches!(text.trim_ascii(), b"" | b"null" | b"undefined"))
+            && (self.of.is_none() && text.contains(&b',')
+                || matches!(text.trim_ascii(), b"" | b"null" | b"undefined"))
         {
             return Ok(());
         }
