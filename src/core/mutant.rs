@@ -196,6 +196,12 @@ mutants! {
     QueueAcceptsOldReceipt = "queue-accepts-old-receipt",
     /// A job that is deferred has used an attempt.
     QueueDeferUsesAttempt = "queue-defer-uses-attempt",
+    /// Every failure of a script uses an attempt, as in 0.6. This and the next two are found by the table of failures.
+    QueueCountsAllFailures = "queue-counts-all-failures",
+    /// A failing job never pauses, as in 0.7.
+    QueueNeverPauses = "queue-never-pauses",
+    /// Every interrupted job runs alone, as in 0.7.
+    QueueAlwaysAlone = "queue-always-alone",
     /// A job that has left its queue is still counted.
     QueueCountKeepsJob = "queue-count-keeps-job",
     /// A rank counts cached entries of a command that was lost.

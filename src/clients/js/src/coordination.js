@@ -20,8 +20,8 @@ import { work } from "./worker.js";
  */
 
 /**
- * While a job with the same `id` waits or runs, no other is added. `backoff` is the least delay after the first
- * failure, and doubles with each further one.
+ * While a job with the same `id` waits or runs, no other is added, until it has failed `attempts` times. `backoff` is
+ * the least delay after the first failure, and doubles with each further one.
  * @typedef {WriteOptions & {id?: string, delay?: number, attempts?: number, backoff?: number}} PushOptions
  */
 

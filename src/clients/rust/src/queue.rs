@@ -49,7 +49,8 @@ pub struct Job {
 /// Options of [`Queue::push_job`].
 #[derive(Clone, Debug, Default)]
 pub struct JobOptions {
-    /// Your own ID, of up to 128 bytes. While a job with this ID waits or runs, no other is added.
+    /// Your own ID, of up to 128 bytes. While a job with this ID waits or runs, no other is added, until it has
+    /// failed `attempts` times.
     pub id: Option<String>,
     /// The time until the job is due.
     pub delay: Duration,

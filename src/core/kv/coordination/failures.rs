@@ -14,6 +14,7 @@ use crate::kv::keyspace::{Row, Table};
 use crate::kv::record::Record;
 use crate::kv::store::{self, View};
 use crate::kv::transaction::Transaction;
+use crate::mutant::{self, Mutant};
 
 /// Jobs that use no attempts stay in one batch for this many failures, so that a short outage does not split it.
 const FAILURES_TOGETHER: u64 = 5;
@@ -68,7 +69,9 @@ pub fn count_failure(txn: &mut Transaction) -> Result<Option<FailingJob>> {
         let mut jobs = Jobs { txn, name };
         let position = jobs.rest_of("due", key)?;
         let Some(value) = jobs.get("due", position)? else { continue };
-        let counts = |job: &Job| notes.counts_all || job.backoff.is_some();
+        let counts = |job: &Job| {
+            notes.counts_all || job.backoff.is_some() || mutant::is(Mutant::QueueCountsAllFailures)
+        };
         match jobs.at(position, &value)? {
             Some(job) if half > 0 && !counts(&job) && job.failures < FAILURES_TOGETHER => {
                 jobs.store(Job { failures: job.failures + 1, ..job }, true)?;
@@ -108,7 +111,7 @@ fn postpone(jobs: &mut Jobs<'_>, mut job: Job, now: u64) -> Result<FailingJob> {
     failing.count = failing.count.saturating_add(1);
     let Failing { since, is_bad, count, .. } = **failing;
     let pause = match now.saturating_sub(since) {
-        _ if job.times_failed() < job.attempts.max(2) => 0,
+        _ if job.times_failed() < job.attempts.max(2) || mutant::is(Mutant::QueueNeverPauses) => 0,
         age if is_bad => age.saturating_mul(4).clamp(10 * SECOND, 10 * MINUTE),
         // Released consumers expect all jobs to be due after a short outage.
         ..MINUTE if !others.is_empty() && count < PROMPT_RETRIES_MAX => 0,

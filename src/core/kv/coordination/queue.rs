@@ -174,7 +174,9 @@ pub(super) fn take(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> R
 /// Returns true if an interrupted job has probably killed its workers, or if another crash would use up the attempts of this job or
 /// of one that was interrupted with it. Those are due by `soon`, whereas a living worker keeps its leases beyond that.
 fn must_run_alone(jobs: &mut Jobs<'_>, job: &Job, soon: u64) -> Result<bool> {
-    let mut alone = job.lapses >= LAPSES_MAX || job.attempt + 1 == job.attempts;
+    let mut alone = job.lapses >= LAPSES_MAX
+        || job.attempt + 1 == job.attempts
+        || mutant::is(Mutant::QueueAlwaysAlone);
     // Only a script takes several jobs in one call, and it does not need the answer.
     if !alone && takes(jobs).jobs.len() == 1 {
         for (key, record) in jobs.txn.list(&jobs.due_by(soon), NEIGHBOURS_MAX)? {

@@ -186,8 +186,8 @@ def push(
 ) -> Flow[str]:
     """Returns the job's ID. After `attempts` deliveries, 5 by default, it becomes a dead letter.
 
-    While a job with the same `id` waits or runs, no other is added. `backoff` is the least delay after the first
-    failure, and doubles with each further one.
+    While a job with the same `id` waits or runs, no other is added, until it has failed `attempts` times. `backoff` is
+    the least delay after the first failure, and doubles with each further one.
     """
     pushed = yield from push_job(
         scope, payload, id=id, delay=delay, attempts=attempts, backoff=backoff, idempotency_key=idempotency_key
