@@ -7,7 +7,6 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
-use super::observer::BUCKET;
 use crate::history::{Finding, Verdict};
 use crate::http::Http;
 use crate::workload::Node;
@@ -25,9 +24,9 @@ pub(super) struct Health {
 }
 
 impl Health {
-    pub(super) fn start(nodes: Vec<Node>) -> Self {
+    pub(super) fn start(nodes: Vec<Node>, bucket: &'static str) -> Self {
         let (nodes, current) = watch::channel(nodes);
-        Health { nodes, task: tokio::spawn(observe(current)) }
+        Health { nodes, task: tokio::spawn(observe(current, bucket)) }
     }
 
     /// There is no verdict if all nodes are too old to report their health.
@@ -37,13 +36,13 @@ impl Health {
     }
 }
 
-async fn observe(nodes: watch::Receiver<Vec<Node>>) -> Option<Verdict> {
+async fn observe(nodes: watch::Receiver<Vec<Node>>, bucket: &'static str) -> Option<Verdict> {
     let (http, began) = (Http::default(), Instant::now());
     let (mut rules, mut checked, mut finding) = (Rules::default(), 0, Finding::Holds);
     while nodes.has_changed().is_ok() && finding == Finding::Holds {
-        let probes = began.elapsed() > rules.committed_at + PROBE_AFTER;
+        let probed = (began.elapsed() > rules.committed_at + PROBE_AFTER).then_some(bucket);
         let asked: JoinSet<_> =
-            nodes.borrow().iter().map(|node| sample(http.clone(), node.clone(), probes)).collect();
+            nodes.borrow().iter().map(|node| sample(http.clone(), node.clone(), probed)).collect();
         let samples: Vec<_> = asked.join_all().await.into_iter().flatten().collect();
         checked += samples.len();
         if let Err(what) = rules.check(began.elapsed(), &samples) {
@@ -66,15 +65,15 @@ struct Sample {
     digest: String,
 }
 
-async fn sample(http: Http, (node, url): Node, probes: bool) -> Option<Sample> {
+async fn sample(http: Http, (node, url): Node, probed: Option<&str>) -> Option<Sample> {
     let get = async |path| {
         let reply = http.get(format!("{url}{path}")).timeout(ROUND).send().await.ok()?;
         serde_json::from_slice::<Value>(&reply.body).ok()
     };
     let is_healthy = get("/-/cluster").await?.pointer("/health/state")? == "healthy";
-    if probes && is_healthy {
+    if let Some(bucket) = probed.filter(|_| is_healthy) {
         // The applied index shows the outcome.
-        let _ = http.put(format!("{url}/{BUCKET}/health"), "").timeout(3 * ROUND).send().await;
+        let _ = http.put(format!("{url}/{bucket}/health"), "").timeout(3 * ROUND).send().await;
     }
     let state = get("/-/digest").await?;
     Some(Sample {

@@ -273,7 +273,7 @@ impl LiveHistory {
         let rng = fastrand::Rng::with_seed(plan.seed ^ 0xfa17);
         let testbed = Testbed { cluster, lab, rng, last_id: plan.nodes, troubles: Vec::new() };
         Ok(LiveHistory {
-            health: Health::start(nodes(&testbed.cluster)),
+            health: Health::start(nodes(&testbed.cluster), super::observer::BUCKET),
             testbed,
             clients,
             cache,
@@ -592,6 +592,6 @@ fn panics_of(cluster: &Cluster, id: u64) -> Vec<String> {
     lines.take(3).map(|line| format!("node {id} panicked: {line}")).collect()
 }
 
-fn nodes(cluster: &Cluster) -> Vec<(u64, String)> {
+pub(super) fn nodes(cluster: &Cluster) -> Vec<(u64, String)> {
     cluster.ids().into_iter().map(|id| (id, cluster.url(id).to_owned())).collect()
 }

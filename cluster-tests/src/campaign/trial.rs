@@ -12,8 +12,11 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use super::health::Health;
+use super::history::nodes;
 use super::print_progress;
 use crate::cluster::Cluster;
+use crate::history::Finding;
 use crate::lab::{Isolation, Lab};
 use crate::launch::Launch;
 use crate::load::{Load, LoadResult, Request};
@@ -166,6 +169,7 @@ async fn round(
 ) -> Result<(), String> {
     let key = format!("round-{number}");
     let load = increments(&testbed.cluster, &key);
+    let health = Health::start(nodes(&testbed.cluster), BUCKET);
     let (mut faults, mut problems) = (Vec::new(), Vec::new());
     for kind in kinds {
         match (kind.draw)(testbed) {
@@ -189,6 +193,9 @@ async fn round(
     testbed.cluster.try_ready(HEALS).await.map_err(|why| format!("does not heal: {why}"))?;
     figure("healthy after", format!("{:.1} s", healing.elapsed().as_secs_f64()));
     problems.extend(judge(load, &key, testbed).await.err());
+    if let Some(Finding::Violated { what, .. }) = health.finish().await.map(|own| own.finding) {
+        problems.push(what);
+    }
     problems.append(&mut testbed.troubles);
     if problems.is_empty() { Ok(()) } else { Err(problems.join("; ")) }
 }
