@@ -88,7 +88,9 @@ fn search(
 fn twice(seed: u64) -> Result<String, String> {
     let (first, second) = (simulate(seed, "")?, simulate(seed, "")?);
     match first.lines().zip(second.lines()).find(|(one, other)| one != other) {
-        Some(lines) => Err(format!("seed {seed} does not repeat: {lines:#?}")),
+        Some(lines) => Err(format!(
+            "seed {seed} does not repeat: {lines:#?}\ncompare two runs of: make simulate SEED={seed}"
+        )),
         None => Ok(first),
     }
 }
@@ -100,8 +102,9 @@ fn fixed_seeds_pass_and_repeat_ci() {
 
 /// `make simulate`.
 #[test]
-fn fresh_seeds_pass_nightly() {
+fn fresh_seeds_pass_solo_nightly() {
     let mutant = std::env::var("SIMULATION_MUTANT").unwrap_or_default();
+    assert!(mutant.is_empty() || MUTANTS.contains(&&*mutant), "MUTANT must be one of {MUTANTS:?}");
     let (seed, minutes) = (setting("SEED"), setting("MINUTES"));
     if let (Some(seed), None) = (seed, minutes) {
         return print!("{}", simulate(seed, &mutant).unwrap_or_else(|failure| panic!("{failure}")));
@@ -121,7 +124,7 @@ fn fresh_seeds_pass_nightly() {
 }
 
 #[test]
-fn planted_bugs_are_found_nightly() {
+fn planted_bugs_are_found_solo_nightly() {
     for mutant in MUTANTS {
         let run = |seed| {
             simulate(seed, mutant)
