@@ -66,13 +66,14 @@ fn has_no_effect(error: &Error) -> bool {
 pub(crate) struct LeaderRetry {
     deadline: Instant,
     attempt_begun: Instant,
+    restarts_left: u8,
 }
 
 impl LeaderRetry {
     /// Begins the time that a request may wait for a leader.
     pub(crate) fn begin() -> Self {
         let now = Instant::now();
-        LeaderRetry { deadline: now + LEADER_WAIT, attempt_begun: now }
+        LeaderRetry { deadline: now + LEADER_WAIT, attempt_begun: now, restarts_left: 2 }
     }
 
     /// Pauses after a failed attempt; then the request may be tried again. Fails with the request's answer if
@@ -87,8 +88,9 @@ impl LeaderRetry {
         // The request has queued at a leader that has only just stepped down, so its wait for the next one begins now.
         if matches!(failure.error, Error::NotLeader { .. })
             && self.attempt_begun.elapsed() > QUEUED_TIME
+            && let Some(restarts_left) = self.restarts_left.checked_sub(1)
         {
-            *self = Self::begin();
+            *self = LeaderRetry { restarts_left, ..Self::begin() };
         }
         if Instant::now() >= self.deadline {
             let waited = "an election is in progress; retry. If that lasts, run `kvdb status`. If most nodes have lost their data, \
@@ -113,6 +115,7 @@ mod tests {
             (&[][..], &deposed, 2000),
             (&[2500], &deposed, 4500),
             (&[0, 2500, 2500], &deposed, 7040),
+            (&[2500; 9], &deposed, 7540),
             (&[3000], &unready, 3000),
         ] {
             let (mut retry, begun) = (LeaderRetry::begin(), Instant::now());
