@@ -22,6 +22,7 @@ NAMES = [
     "a checked script fails unless it is applied",
     "a script's redirect is a result",
     "a follower alone is enough for a script",
+    "the read options run a read-only script at a follower",
     "a watch delivers transactions under its prefix",
     "a watch resumes after its last whole transaction",
     "a watch resets when history is gone",
