@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 /// The options of a compaction.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
+#[schemars(extend("required" = []))]
 pub struct Compact {
     /// True to purge log entries even if a backup has not copied them.
     pub ignore_backup: bool,
