@@ -13,10 +13,19 @@ use super::fixture::PATIENCE;
 async fn a_call_that_waits_for_the_disk_does_not_hold_its_bucket_timed() {
     let scenario = Scenario::begin("slow-reads");
     let delays = Delays::build(scenario.dir()).unwrap();
-    let mut cluster = Launch::of(1).env(delays.add_to(Vec::new())).start(&scenario).await;
+    // A leader's compactions fill its cache if the files take less than a quarter of it. These rows take more.
+    let launch = Launch::of(1).flag("--state-memory-bytes", 8 << 20);
+    let mut cluster = launch.env(delays.add_to(Vec::new())).start(&scenario).await;
     cluster.create_bucket(1, "b", "").await;
     for (name, work) in [
-        ("fill", "for i = 1, 100 do kvdb.set(`k{i}`, ('x'):rep(9000)) end"),
+        (
+            "fill",
+            "for i = 1, 100 do
+                local bytes = {}
+                for j = 1, 3000 do bytes[j] = string.pack('d', math.random()) end
+                kvdb.set(`k{i}`, table.concat(bytes))
+            end",
+        ),
         ("cold", "for i = 1, 100 do assert(kvdb.get(`k{i}`)) end"),
         ("hot", ""),
     ] {

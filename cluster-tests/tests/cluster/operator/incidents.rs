@@ -24,11 +24,8 @@ impl Site {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn neither_entries_nor_a_snapshot_replace_the_writes_that_a_rollback_has_lost_ci() {
     for purges in [false, true] {
-        let mut site = Site::launch(
-            Scenario::begin("rollback"),
-            Launch::of(3).keep_entries(if purges { 0 } else { 1000 }),
-        )
-        .await;
+        let launch = Launch::of(3).keep_entries(1000);
+        let mut site = Site::launch(Scenario::begin("rollback"), launch).await;
         let leader = site.cluster.leader().await;
         let [restored, absent] = site.cluster.others(leader).try_into().unwrap();
         let data = site.cluster.data(restored).display().to_string();
@@ -51,7 +48,8 @@ async fn neither_entries_nor_a_snapshot_replace_the_writes_that_a_rollback_has_l
         for _ in 0..20 {
             put(&site, successor, "/shop/later").await;
         }
-        assert!(site.cluster.cli(successor, &["cluster", "snapshot"]).success);
+        // This command purges the whole log, regardless of `--keep-entries`.
+        assert!(!purges || site.cluster.cli(successor, &["cluster", "snapshot"]).success);
         wait::until("a purge", TIMEOUT, async || {
             holds(
                 (site.cluster.status(successor).await.purged_index > Some(20)) == purges,
