@@ -56,16 +56,19 @@ impl Batch {
             self.pending.insert(keyspace::meta_key(bucket), Some(meta.encode()?.into()));
         }
         let rows = self.sorted();
-        let mut batch = WriteBatch::with_capacity_bytes(write_bytes(&rows));
-        for (start, end) in &self.deleted_ranges {
-            batch.delete_range(start, end);
-        }
-        for (key, value) in &rows {
-            match value {
-                Some(value) => batch.put(key, value),
-                None => batch.delete(key),
+        let batch = || {
+            let mut batch = WriteBatch::with_capacity_bytes(write_bytes(&rows));
+            for (start, end) in &self.deleted_ranges {
+                batch.delete_range(start, end);
             }
-        }
+            for (key, value) in &rows {
+                match value {
+                    Some(value) => batch.put(key, value),
+                    None => batch.delete(key),
+                }
+            }
+            batch
+        };
         let row_cache = &self.db.row_cache;
         let puts = rows.iter().filter(|(_, value)| value.is_some()).map(|(key, _)| *key);
         let committing = self.db.idempotency_filter.begin_commit(puts);
@@ -75,7 +78,7 @@ impl Batch {
             changes,
             !self.deleted_ranges.is_empty(),
         );
-        row_cache.begin_commit(rows);
+        row_cache.begin_commit(rows.iter().copied());
         for (start, end) in &self.deleted_ranges {
             row_cache.delete_range(start, end);
         }

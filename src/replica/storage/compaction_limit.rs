@@ -164,7 +164,7 @@ mod tests {
             random.fill(&mut value);
             batch.put(random.u64(..).to_be_bytes(), &value);
         }
-        db.write(batch).unwrap();
+        db.write(|| WriteBatch::from_data(batch.data())).unwrap();
     }
 
     fn pause_compactions(db: &Db, is_paused: bool) {
@@ -193,7 +193,7 @@ mod tests {
     fn assert_waits_for(db: &Db, release: impl FnOnce()) -> Result<()> {
         assert!(holds(db, 0));
         scope(|threads| {
-            let writer = threads.spawn(|| db.write(WriteBatch::default()));
+            let writer = threads.spawn(|| db.write(WriteBatch::default));
             sleep(Duration::from_millis(300));
             assert!(!writer.is_finished());
             release();
@@ -226,7 +226,7 @@ mod tests {
         assert!(holds(&db, 0), "the error is older than the backlog");
         let (done, result) = std::sync::mpsc::channel();
         scope(|threads| {
-            threads.spawn(|| done.send(db.write(WriteBatch::default())));
+            threads.spawn(|| done.send(db.write(WriteBatch::default)));
             let written = result.recv_timeout(Duration::from_secs(30));
             db.space_waits.stop();
             written.unwrap().unwrap_err();

@@ -221,7 +221,8 @@ impl Db {
     /// seconds. So a write first asks not to wait. If it would have to, it is made again with `run_blocking`,
     /// and so are the following ones until RocksDB is no longer behind. The same goes for a full disk: RocksDB
     /// refuses all writes after it could not write a file, and takes them again some seconds after there is space.
-    pub(super) fn write(&self, batch: WriteBatch) -> Result<()> {
+    /// Each attempt uses up its batch.
+    pub(super) fn write(&self, batch: impl Fn() -> WriteBatch) -> Result<()> {
         if self.compaction_limit.holds_writes() {
             // A stopped database compacts nothing. The write below reports its error, or waits for space.
             let must_wait =
@@ -230,12 +231,11 @@ impl Db {
         }
         let mut options = WriteOptions::default();
         options.disable_wal(true);
-        let again = batch.data().to_vec();
         if !self.was_waiting.load(Ordering::Relaxed) {
             options.set_no_slowdown(true);
             // RocksDB would count each comparison of keys. Only scans read its counters.
             set_perf_stats(PerfStatsLevel::Disable);
-            let written = self.rocks().write_opt(batch, &options);
+            let written = self.rocks().write_opt(batch(), &options);
             set_perf_stats(PerfStatsLevel::EnableCount);
             match written.map_err(|e| (e.kind(), storage_error(e))) {
                 Err((ErrorKind::Incomplete, _) | (_, Error::DiskFull(_))) => {}
@@ -244,7 +244,7 @@ impl Db {
             self.was_waiting.store(true, Ordering::Relaxed);
             options.set_no_slowdown(false);
         }
-        let write = || self.rocks().write_opt(WriteBatch::from_data(&again), &options);
+        let write = || self.rocks().write_opt(batch(), &options);
         let written = run_blocking(|| self.wait_for_space(|| write().map_err(storage_error)));
         self.was_waiting.store(self.makes_writers_wait(), Ordering::Relaxed);
         written
@@ -553,7 +553,7 @@ mod tests {
             for row in 0..ROWS {
                 let mut batch = WriteBatch::default();
                 batch.put(row.to_be_bytes(), &value);
-                writer.write(batch).unwrap();
+                writer.write(|| WriteBatch::from_data(batch.data())).unwrap();
             }
         });
         writes.await.unwrap();
