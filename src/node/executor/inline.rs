@@ -25,6 +25,8 @@ const MEMORY_BYTES_MAX: usize = 1 << 20;
 const FUEL_MAX: u64 = 15_000;
 /// After a failure, the thread leaves all calls to the readers for this long, so that failures waste little of its time.
 const PAUSE: Duration = Duration::from_millis(20);
+/// The pause doubles with each further failure in a row, up to this.
+const PAUSE_MAX: Duration = Duration::from_millis(320);
 
 thread_local! {
     static RUNNER: RefCell<Option<Runner>> = const { RefCell::new(None) };
@@ -35,6 +37,7 @@ struct Runner {
     limits: Limits,
     vm: Vm,
     paused_until: Instant,
+    next_pause: Duration,
 }
 
 impl Runner {
@@ -45,7 +48,7 @@ impl Runner {
             output_bytes: limits.output_bytes.min(MEMORY_BYTES_MAX),
             ..limits.clone()
         })?;
-        Ok(Runner { limits: limits.clone(), vm, paused_until: Instant::now() })
+        Ok(Runner { limits: limits.clone(), vm, paused_until: Instant::now(), next_pause: PAUSE })
     }
 }
 
@@ -90,9 +93,11 @@ pub(super) fn attempt(limits: &Limits, call: &PreparedCall, txn: Transaction) ->
             return Attempt::Missed(*report.txn);
         }
         if report.result.is_ok() {
+            runner.next_pause = PAUSE;
             return Attempt::Done(report, begun.elapsed());
         }
-        runner.paused_until = Instant::now() + PAUSE;
+        runner.paused_until = Instant::now() + runner.next_pause;
+        runner.next_pause = PAUSE_MAX.min(2 * runner.next_pause);
         // The second run has the same limit on reads as the first.
         report.txn.reads = reads;
         Attempt::Deferred(*report.txn)
@@ -181,6 +186,17 @@ mod tests {
         }
         pause_for(Duration::from_secs(3600));
         assert_eq!(run(short, true), None);
+    }
+
+    #[test]
+    fn the_pause_grows_with_failures_in_a_row() {
+        run("error('it fails')", true);
+        let pauses = [false, false, false, false, true].map(|succeeds| {
+            pause_for(Duration::ZERO);
+            run(if succeeds { "" } else { "error('it fails')" }, true);
+            RUNNER.with_borrow(|runner| runner.as_ref().unwrap().next_pause.as_millis())
+        });
+        assert_eq!(pauses, [80, 160, 320, 320, 20]);
     }
 
     #[test]
