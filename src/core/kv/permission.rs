@@ -161,7 +161,8 @@ impl Grant {
                 permission.as_str()
             )));
         }
-        if !key.starts_with(&self.prefix) {
+        // Comparing no bytes at a dangling address is slow on processors with AVX-512.
+        if !self.prefix.is_empty() && !key.starts_with(&self.prefix) {
             return Err(Error::Forbidden(format!(
                 "the permission covers only keys that begin with `{}`",
                 self.prefix.escape_ascii()

@@ -127,17 +127,18 @@ pub(super) fn fill(host: &Host, lua: &Lua, table: &Table) -> mlua::Result<()> {
     if host.lazy_headers.borrow().as_ref() != Some(table) {
         return Ok(());
     }
-    with_stack(lua, table, |stack| fill_slot(host, stack, FIRST)).map(|((), ())| ())
+    host.session()?.observed.headers.has_all = true;
+    let request = Arc::clone(&host.session()?.request);
+    let ((), ()) = with_stack(lua, table, |stack| {
+        set_all(stack, FIRST, &request);
+        Ok(())
+    })?;
+    host.lazy_headers.take();
+    Ok(())
 }
 
 /// The same for a table on the stack.
-pub(super) fn fill_slot(host: &Host, stack: &mut Stack<'_>, slot: Slot) -> mlua::Result<()> {
-    if host.lazy_headers.borrow().as_ref().is_none_or(|lazy| !stack.holds(slot, lazy)) {
-        return Ok(());
-    }
-    host.session()?.observed.headers.has_all = true;
-    let request = Arc::clone(&host.session()?.request);
-    set_all(stack, slot, &request);
-    host.lazy_headers.take();
-    Ok(())
+pub(super) fn fill_slot(host: &Host, lua: &Lua, stack: &Stack<'_>, slot: Slot) -> mlua::Result<()> {
+    let lazy = host.lazy_headers.borrow().as_ref().filter(|lazy| stack.holds(slot, lazy)).cloned();
+    lazy.map_or(Ok(()), |lazy| fill(host, lua, &lazy))
 }

@@ -15,10 +15,10 @@ use std::fmt;
 
 use std::rc::Rc;
 
-use mlua::{Lua, MultiValue, Table, Value};
+use mlua::{Lua, Table, Value};
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 
-use super::json_encoder::{ARRAY_MT, BEFORE_PATH};
+use super::json_encoder::BEFORE_PATH;
 pub(super) use super::json_encoder::{PAGE_MARK, to_response, to_text};
 use kvdb_core::kv::limits::JSON_DEPTH_MAX as DEPTH_MAX;
 use kvdb_core::kv::number::EXACT_MAX;
@@ -30,7 +30,7 @@ use crate::script::host::Host;
 use crate::script::luau::binding::pure_function;
 use crate::script::luau::budget::OrMessage;
 use crate::script::luau::compile::BYTE_ORDER_MARK;
-use crate::script::luau::raw::{Slot, Stack, with_stack};
+use crate::script::luau::raw::{Results, Slot, Stack, results};
 use crate::script::luau::shapes::{self, FIELDS_MAX, NAME_END, NAMES_BYTES_MAX};
 use crate::script::numbers::integer;
 
@@ -68,15 +68,20 @@ pub(super) fn table(lua: &Lua, host: &Rc<Host>, array_mt: Table) -> mlua::Result
     Ok(json)
 }
 
-fn decode(host: &Host, lua: &Lua, array_mt: &Table, text: &Value) -> mlua::Result<MultiValue> {
+fn decode(host: &Host, lua: &Lua, array_mt: &Table, text: &Value) -> mlua::Result<Results> {
     let Value::String(text) = text else {
         return Err(wrong_type(lua, "json.decode", 1, "string", text));
     };
-    let decoded = parse(host, lua, array_mt, &text.as_bytes(), true)?;
+    let bytes = text.as_bytes();
+    let decoded = match to_results(host, lua, array_mt, &bytes, true)? {
+        Ok(object) if bytes.starts_with(b"{") => return Ok(object),
+        Ok(other) => Ok(other.into_value(lua)?),
+        Err(message) => Err(message),
+    };
     if let Ok(Value::Number(float)) = decoded {
         json_proxy::note_parsed(host, lua, (float, text.clone()))?;
     }
-    value_or_message(lua, decoded)
+    value_or_message(lua, decoded).map(Results::from)
 }
 
 /// Decodes a text.
@@ -97,11 +102,28 @@ pub(super) fn parse(
     text: &[u8],
     may_be_request: bool,
 ) -> mlua::Result<OrMessage<Value>> {
+    match to_results(host, lua, array_mt, text, may_be_request)? {
+        Ok(value) => value.into_value(lua).map(Ok),
+        Err(message) => Ok(Err(message)),
+    }
+}
+
+/// The same, for a function that only returns the value. A record then needs neither a protected call nor a reference.
+pub(super) fn to_results(
+    host: &Host,
+    lua: &Lua,
+    array_mt: &Table,
+    text: &[u8],
+    may_be_request: bool,
+) -> mlua::Result<OrMessage<Results>> {
     let text = text.strip_prefix(BYTE_ORDER_MARK.as_bytes()).unwrap_or(text);
-    let (decoded, value) = with_stack(lua, array_mt, |stack| {
+    let mut decoded = Ok(());
+    let value = results(lua, text.len(), |stack| {
+        let below = stack.top();
         let mut decoder = Decoder {
             host,
             lua,
+            array_mt,
             stack,
             stopped: None,
             depth: 0,
@@ -111,12 +133,16 @@ pub(super) fn parse(
             names: Vec::with_capacity(512),
         };
         // One check of the whole text is quicker than one of each string.
-        let decoded = match str::from_utf8(text) {
+        decoded = match str::from_utf8(text) {
             Ok(text) => decoder.run(serde_json::Deserializer::from_str(text)),
             Err(_) => decoder.run(serde_json::Deserializer::from_slice(text)),
         };
-        decoder.stopped.map_or(Ok(decoded), Err)
+        if decoded.is_err() {
+            decoder.stack.remove_above(below);
+        }
+        decoder.stopped.map_or(Ok(()), Err)
     })?;
+    host.shapes.borrow_mut().learn(lua)?;
     Ok(decoded.map(|()| value).map_err(|error| error.to_string()))
 }
 
@@ -124,6 +150,7 @@ pub(super) fn parse(
 struct Decoder<'a, 'l> {
     host: &'a Host,
     lua: &'a Lua,
+    array_mt: &'a Table,
     stack: &'a mut Stack<'l>,
     /// The Lua error that stopped the decoder, if the text was not the reason.
     stopped: Option<mlua::Error>,
@@ -285,14 +312,16 @@ impl<'de> Visitor<'de> for &mut Decoder<'_, '_> {
             self.stack.pop_item(table);
             self.keep_original(&mut texts, |own| Ok(Value::Integer(own.stack.len(table).into())))?;
         }
-        self.stack.set_metatable(table, ARRAY_MT);
+        let pushed = self.stack.push_reference(self.array_mt);
+        self.carry(pushed)?;
+        self.stack.pop_metatable(table);
         self.close(table, texts)
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<(), A::Error> {
         self.open()?;
         // This only holds the table's place.
-        self.stack.push_copy(ARRAY_MT);
+        self.stack.push_number(0.0);
         let (table, start) = (self.stack.top(), self.names.len());
         let (mut texts, mut count, mut is_large) = (None, 0, false);
         while let (known, Some(())) = (self.names.len(), fields.next_key_seed(Name(self))?) {
@@ -311,12 +340,9 @@ impl<'de> Visitor<'de> for &mut Decoder<'_, '_> {
             }
         }
         if !is_large {
-            let built = self.host.shapes.borrow_mut().build(
-                self.lua,
-                self.stack,
-                table,
-                self.names.drain(start..).as_slice(),
-            );
+            let names = self.names.drain(start..);
+            let built = self.host.shapes.borrow_mut().build(self.stack, table, names.as_slice());
+            drop(names);
             self.carry(built)?;
         }
         if count == 0 && self.may_be_request {

@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 use super::{headers, json_proxy};
 use crate::script::host::Host;
 use crate::script::luau::budget::OrMessage;
-use crate::script::luau::raw::{Cursor, FIRST, Peeked, SECOND, Slot, Stack, with_stack};
+use crate::script::luau::raw::{Cursor, Peeked, Slot, Stack, briefly};
 use crate::script::numbers::{ROUNDED, may_be_rounded, whole};
 use crate::script::value::type_name;
 
@@ -19,8 +19,6 @@ use crate::script::value::type_name;
 const TEXT_BYTES_MAX: usize = 8 << 20;
 /// The capacity with which a text begins. Most records fit.
 const TEXT_BYTES: usize = 2048;
-/// The slot of `array_mt` while a value is encoded or decoded.
-pub(super) const ARRAY_MT: Slot = FIRST;
 /// A field in the metatable of an index's page. It makes an empty page encode as an array.
 pub(super) const PAGE_MARK: &str = "__page";
 /// Separates the cause of an error from its path.
@@ -58,18 +56,24 @@ fn encode(
     let may_meet_proxy = host.json_origins.borrow().is_some();
     let mut encoder = Encoder {
         host,
+        lua,
+        array_mt,
         may_meet_proxy,
         out: Vec::with_capacity(TEXT_BYTES),
         has_rounded: false,
         number_key: None,
         path: String::new(),
     };
-    let (done, ()) =
-        with_stack(lua, (array_mt, value), |stack| match encoder.value(stack, SECOND, 0) {
-            Ok(()) => Ok(Ok(())),
-            Err(Failed::Data(message)) => Ok(Err(message)),
-            Err(Failed::Stop(error)) => Err(error),
-        })?;
+    let mut done = Ok(());
+    briefly(lua, |stack| {
+        let slot = stack.push_reference(value)?;
+        match encoder.value(stack, slot, 0) {
+            Ok(()) => {}
+            Err(Failed::Data(message)) => done = Err(message),
+            Err(Failed::Stop(error)) => return Err(error),
+        }
+        Ok(())
+    })?;
     if encoder.has_rounded {
         host.warn_or_fail(lua, ROUNDED)?;
     }
@@ -99,6 +103,8 @@ impl From<mlua::Error> for Failed {
 
 struct Encoder<'a> {
     host: &'a Host,
+    lua: &'a Lua,
+    array_mt: &'a Table,
     may_meet_proxy: bool,
     out: Vec<u8>,
     has_rounded: bool,
@@ -108,18 +114,26 @@ struct Encoder<'a> {
     path: String,
 }
 
+/// Returns true for a number that [`Encoder::usual_number`] can write.
+fn is_usual(number: f64) -> bool {
+    number.to_bits() == 0 || (1e-6..EXACT_MAX as f64).contains(&number.abs())
+}
+
 impl Encoder<'_> {
-    fn value(&mut self, stack: &mut Stack<'_>, slot: Slot, depth: usize) -> Result<(), Failed> {
+    fn begin_value(&mut self) -> Result<(), Failed> {
         self.host.budget.charge(1)?;
         if self.out.len() > TEXT_BYTES_MAX {
             return Err(Failed::Data(format!("the text is longer than {TEXT_BYTES_MAX} bytes")));
         }
+        Ok(())
+    }
+
+    fn value(&mut self, stack: &mut Stack<'_>, slot: Slot, depth: usize) -> Result<(), Failed> {
+        self.begin_value()?;
         match stack.peek(slot) {
             Peeked::Text(text) => self.string(text),
             Peeked::Table => self.table(stack, slot, depth),
-            Peeked::Number(number) if (1e-6..EXACT_MAX as f64).contains(&number.abs()) => {
-                self.usual_number(number)
-            }
+            Peeked::Number(number) if is_usual(number) => self.usual_number(number),
             _ => self.scalar(&stack.value(slot)?),
         }
     }
@@ -132,15 +146,15 @@ impl Encoder<'_> {
             return Ok(());
         }
         // A decimal of at most 15 digits is the shortest text of its float. Prices and measurements are such decimals.
-        let thousandths = (number.abs() * 1000.0 + 0.5) as u64;
-        if thousandths < 10_u64.pow(15) && thousandths as f64 / 1000.0 == number.abs() {
+        let scaled = (number.abs() * 10_000.0 + 0.5) as u64;
+        if scaled < 10_u64.pow(15) && scaled as f64 / 10_000.0 == number.abs() {
             self.raw(if number < 0.0 { "-" } else { "" });
-            self.raw(itoa::Buffer::new().format(thousandths / 1000));
+            self.raw(itoa::Buffer::new().format(scaled / 10_000));
             self.raw(".");
-            let mut fraction = thousandths % 1000;
+            let mut fraction = scaled % 10_000;
             while fraction > 0 {
-                self.out.push(b'0' + (fraction / 100) as u8);
-                fraction = fraction % 100 * 10;
+                self.out.push(b'0' + (fraction / 1000) as u8);
+                fraction = fraction % 1000 * 10;
             }
             return Ok(());
         }
@@ -197,7 +211,7 @@ impl Encoder<'_> {
         if depth >= DEPTH_MAX {
             return Err(Failed::Data(format!("more than {DEPTH_MAX} levels")));
         }
-        headers::fill_slot(self.host, stack, table)?;
+        headers::fill_slot(self.host, self.lua, stack, table)?;
         let proxy =
             if self.may_meet_proxy { json_proxy::open(&stack.value(table)?)? } else { None };
         let (table, texts) = match &proxy {
@@ -214,7 +228,8 @@ impl Encoder<'_> {
 
     /// Returns true if the keys are 1 to n, and n is at least 1. A marked table may be empty, or have gaps.
     fn is_array(&self, stack: &mut Stack<'_>, table: Slot) -> Result<bool, Failed> {
-        let (length, is_marked) = (i64::from(stack.len(table)), is_marked(stack, table)?);
+        let (length, is_marked) =
+            (i64::from(stack.len(table)), is_marked(stack, table, self.array_mt)?);
         if length == 0 && !is_marked {
             return Ok(false);
         }
@@ -270,7 +285,12 @@ impl Encoder<'_> {
         let (start, mut cursor) = (self.out.len(), Cursor::default());
         let (mut large, mut has_repeated) = (BTreeSet::new(), false);
         self.raw("{");
-        while let Some((key, value)) = stack.push_next(table, &mut cursor) {
+        loop {
+            if let Some(layout) = self.host.layout.get().filter(|_| texts.is_none()) {
+                let take = |name: &[u8], value: Peeked<'_>| self.plain_field(start, name, &value);
+                stack.take_plain_fields(layout, (table, &mut cursor), take)?;
+            }
+            let Some((key, value)) = stack.push_next(table, &mut cursor) else { break };
             let mut digits = String::new();
             if self.out.len() > start + 1 {
                 self.raw(",");
@@ -302,6 +322,29 @@ impl Encoder<'_> {
         if has_repeated { self.keep_last_of_each_name(start) } else { Ok(()) }
     }
 
+    /// Adds a field to the object that begins at this offset, unless its value is an unusual number.
+    fn plain_field(
+        &mut self,
+        start: usize,
+        name: &[u8],
+        value: &Peeked<'_>,
+    ) -> Result<bool, Failed> {
+        if matches!(value, Peeked::Number(number) if !is_usual(*number)) {
+            return Ok(false);
+        }
+        if self.out.len() > start + 1 {
+            self.raw(",");
+        }
+        self.string(name)?;
+        self.raw(":");
+        let written = self.begin_value().and_then(|()| match value {
+            Peeked::Text(text) => self.string(text).map(|()| true),
+            Peeked::Number(number) => self.usual_number(*number).map(|()| true),
+            Peeked::Table | Peeked::Other => unreachable!("a plain field has no such value"),
+        });
+        written.inspect_err(|_| self.within(&format!(".{}", String::from_utf8_lossy(name))))
+    }
+
     /// Rewrites the object that begins at this offset, with the values that a decoder would have kept.
     fn keep_last_of_each_name(&mut self, start: usize) -> Result<(), Failed> {
         let text = self.out.split_off(start);
@@ -330,9 +373,9 @@ impl Encoder<'_> {
 }
 
 /// Returns true for a table with `array_mt`, and for an empty page of an index.
-fn is_marked(stack: &mut Stack<'_>, table: Slot) -> mlua::Result<bool> {
+fn is_marked(stack: &mut Stack<'_>, table: Slot, array_mt: &Table) -> mlua::Result<bool> {
     let Some(metatable) = stack.push_metatable(table) else { return Ok(false) };
-    let mut is_marked = stack.is_same_table(metatable, ARRAY_MT);
+    let mut is_marked = stack.holds(metatable, array_mt);
     if !is_marked && stack.len(table) == 0 {
         let mark = stack.push_field(metatable, PAGE_MARK);
         is_marked = !matches!(stack.value(mark)?, Value::Nil | Value::Boolean(false));

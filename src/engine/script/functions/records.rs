@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use kvdb_core::kv::Permission;
-use mlua::{Function, Lua, Table, Value};
+use mlua::{Function, IntoLuaMulti, Lua, Table, Value};
 
 use super::key_options::KeyOptions;
 use super::{json, keys};
@@ -11,7 +11,7 @@ use crate::script::arguments::{Options, wrong_type};
 use crate::script::host::Host;
 use crate::script::luau::binding::{function, pure_function};
 use crate::script::luau::fallible;
-use crate::script::luau::raw::Argument;
+use crate::script::luau::raw::{Argument, Results};
 use crate::script::luau::stack::raise;
 
 /// Adds the functions to `kvdb.json`.
@@ -51,15 +51,17 @@ pub(super) fn register(
     json.raw_set("array", pure_function(lua, host, array)?)
 }
 
-fn get(host: &Host, lua: &Lua, array_mt: &Table, key: Argument) -> mlua::Result<Value> {
+fn get(host: &Host, lua: &Lua, array_mt: &Table, key: Argument) -> mlua::Result<Results> {
     let name = host.key_text(lua, "json.get", key)?;
     let key = host.session()?.key(name, Permission::Read);
     let key = host.or_raise(lua, "json.get", key)?;
     let found = host.session()?.txn.get(&key);
     host.budget.charge(1)?;
-    let Some(record) = host.or_raise(lua, "json.get", found)? else { return Ok(Value::Nil) };
+    let Some(record) = host.or_raise(lua, "json.get", found)? else {
+        return Value::Nil.into_lua_multi(lua).map(Results::from);
+    };
     host.budget.charge_bytes(record.value.len())?;
-    json::from_text(host, lua, array_mt, &record.value)?
+    json::to_results(host, lua, array_mt, &record.value, false)?
         .map_err(|why| raise(lua, &format!("`kvdb.json.get`: the value is not JSON: {why}")))
 }
 

@@ -11,7 +11,7 @@ use std::mem::MaybeUninit;
 
 use mlua::{Function, Lua, Table, Value, Variadic, ffi};
 
-use super::raw::PROXY_STATE;
+use super::raw::{PROXY_STATE, Peeked};
 
 // These are the beginnings of the structures in Luau's `lobject.h` and `lstate.h`.
 
@@ -21,9 +21,17 @@ struct TValue(*const UpVal, c_int, c_int);
 #[repr(C)]
 struct Node {
     value: TValue,
-    key: [u8; 12],
+    key: *const TString,
+    _rest_of_key: c_int,
     /// The key's type is in the low four bits of the first byte.
     key_type_and_next: [u8; 4],
+}
+
+#[repr(C)]
+struct TString {
+    _header_and_hash: [u32; 5],
+    length: u32,
+    bytes: [u8; 0],
 }
 
 #[repr(C)]
@@ -144,6 +152,8 @@ impl Layout {
                 && (0..2).map(|at| &*table.parts.nodes.add(at)).all(|node| {
                     is(&raw const node.value, 3.5)
                         && c_int::from(node.key_type_and_next[0] & 15) == ffi::LUA_TSTRING
+                        && (*node.key).length == 1
+                        && matches!(text(node.key), b"a" | b"b")
                 })
                 && (*short.to_pointer().cast::<LuaTable>()).hint == -1
                 && (ffi::LUA_TTHREAD + 1..32).contains(&(*cell).2)
@@ -174,6 +184,34 @@ impl Layout {
                     *next.add(usize::from(*next as u8 == CLOSE_UPVALUES)) as u8 == RETURN
                 }
             })
+    }
+
+    /// Returns the field that `lua_rawiter` would find at a position, and the position after it. Returns `None` unless the name
+    /// is a string, and the value a string or a number.
+    ///
+    /// # Safety
+    ///
+    /// The pointer must be that of a table, whose fields stay as they are for `'t`.
+    pub(super) unsafe fn plain_field<'t>(
+        self,
+        table: *const c_void,
+        position: c_int,
+    ) -> Option<(&'t [u8], Peeked<'t>, c_int)> {
+        // SAFETY: the layout is verified, and only nodes of the table are read.
+        unsafe {
+            let LuaTable { shape, parts, .. } = &*table.cast::<LuaTable>();
+            let nodes = std::slice::from_raw_parts(parts.nodes, 1 << shape.log2_nodes);
+            let rest = nodes.get((position as usize).checked_sub(shape.items as usize)?..)?;
+            let (node, next) =
+                rest.iter().zip(position + 1..).find(|(node, _)| node.value.2 != ffi::LUA_TNIL)?;
+            let value = &raw const node.value;
+            let value = match (c_int::from(node.key_type_and_next[0] & 15), node.value.2) {
+                (ffi::LUA_TSTRING, ffi::LUA_TSTRING) => Peeked::Text(text(*value.cast())),
+                (ffi::LUA_TSTRING, ffi::LUA_TNUMBER) => Peeked::Number(*value.cast()),
+                _ => return None,
+            };
+            Some((text(node.key), value, next))
+        }
     }
 
     /// Asks `step` before the interrupt that mlua has set, with the memory in use. If it returns true, the step is done.
@@ -242,6 +280,13 @@ unsafe fn heap_size(state: *mut ffi::lua_State) -> *const usize {
     // SAFETY: the caller passes a live thread.
     unsafe { ffi::lua_getallocf(state, &raw mut data) };
     data.cast()
+}
+
+unsafe fn text<'t>(string: *const TString) -> &'t [u8] {
+    // SAFETY: the caller passes a string that lives for `'t`.
+    unsafe {
+        std::slice::from_raw_parts((&raw const (*string).bytes).cast(), (*string).length as usize)
+    }
 }
 
 unsafe fn upvalue(closure: *const c_void, index: usize) -> *const TValue {

@@ -9,7 +9,7 @@ use mlua::{Lua, Value};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::fallible::unmetered;
-use super::raw::{Slot, Stack};
+use super::raw::{Slot, Stack, with_stack};
 
 /// It follows each name in a list of names. UTF-8 never has this byte.
 pub(in crate::script) const NAME_END: u8 = 0xff;
@@ -27,13 +27,14 @@ pub(in crate::script) struct Shapes {
     /// Recent misses. A shape is kept at its second, so that objects whose names are IDs do not fill the cache.
     missed: Vec<u64>,
     misses: usize,
+    /// The names of a shape that is to be kept.
+    wanted: Option<Box<[u8]>>,
 }
 
 impl Shapes {
     /// Replaces the placeholder `table`, and the values above it, by a table in which they have these names.
     pub(in crate::script) fn build(
         &mut self,
-        lua: &Lua,
         stack: &mut Stack<'_>,
         table: Slot,
         names: &[u8],
@@ -47,11 +48,23 @@ impl Shapes {
         let missed = self.missed.get_mut(hash as usize % (8 * SHAPES_MAX));
         let is_repeated = missed.is_some_and(|missed| std::mem::replace(missed, hash) == hash);
         if is_repeated && self.known.len() < SHAPES_MAX && !self.known.contains_key(&hash) {
-            self.known.insert(hash, (names.into(), unmetered(lua, || shape(stack, names))?));
+            self.wanted.get_or_insert_with(|| names.into());
         }
         stack.push_table(0);
         stack.pop_into(table);
         add_fields(stack, table, names);
+        Ok(())
+    }
+
+    /// Keeps a shape that the last text has missed. This waits for the text's end, because a lifted memory limit cannot be raised.
+    pub(in crate::script) fn learn(&mut self, lua: &Lua) -> mlua::Result<()> {
+        let Some(names) = self.wanted.take() else { return Ok(()) };
+        let push = |stack: &mut Stack<'_>| {
+            push_shape(stack, &names);
+            Ok(())
+        };
+        let ((), shape) = unmetered(lua, || with_stack(lua, (), push))?;
+        self.known.insert(xxh3_64(&names), (names, shape));
         Ok(())
     }
 
@@ -79,8 +92,8 @@ pub(in crate::script) fn add_fields(stack: &mut Stack<'_>, table: Slot, names: &
     table.following().take(names.len().min(1)).for_each(|first| stack.remove_from(first));
 }
 
-/// Makes the list that [`Stack::pop_shape`] takes.
-fn shape(stack: &mut Stack<'_>, names: &[u8]) -> mlua::Result<Value> {
+/// Pushes the list that [`Stack::pop_shape`] takes.
+fn push_shape(stack: &mut Stack<'_>, names: &[u8]) {
     let (list, model) = (stack.push_table(0), stack.push_table(0));
     each(names).for_each(|_| stack.push_number(0.0));
     add_fields(stack, model, names);
@@ -89,5 +102,4 @@ fn shape(stack: &mut Stack<'_>, names: &[u8]) -> mlua::Result<Value> {
         stack.push_text(name);
         stack.pop_item(list);
     }
-    stack.value(list).inspect(|_| stack.remove_from(list))
 }

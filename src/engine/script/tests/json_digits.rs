@@ -141,3 +141,26 @@ fn a_decimal_is_encoded_with_the_shortest_text_of_its_float() {
         assert_eq!(printed, format!("[{list}]"));
     }
 }
+
+#[test]
+fn fields_are_encoded_in_the_same_way_with_and_without_the_layout() {
+    let [mut quick, mut plain] = [(); 2].map(|()| world());
+    plain.vm.forget_layout();
+    let values = [
+        "0", "-0.0", "1e-7", "0.1234", "2^53", "0/0", "''", "'é\\n'", "'\\255'", "true", "{}",
+        "print",
+    ];
+    for (first, second) in values.iter().flat_map(|first| values.map(|second| (first, second))) {
+        for change in ["", "t.c = nil", "t[1], t[7] = 1, 'x'", "t[true] = 1", "t['\\255'] = 1"] {
+            let source = format!(
+                "local t = {{a = {first}, b = {second}, c = 'c', d = 4}} {change}
+                kvdb.print(pcall(kvdb.json.set, 'k', t)) kvdb.print(kvdb.get('k'))"
+            );
+            let [own, expected] = [&mut quick, &mut plain].map(|world| {
+                let ran = world.run(&source);
+                (ran.result.unwrap().body, ran.cost.fuel)
+            });
+            assert_eq!(own, expected, "{source}");
+        }
+    }
+}

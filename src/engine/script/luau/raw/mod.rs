@@ -24,6 +24,7 @@ pub(in crate::script) use self::wrappers::{
     PROXY_STATE, to_number, with_check, with_detour, with_hook,
 };
 use super::fallible::lifting_memory_limit;
+use super::layout::Layout;
 
 /// The stack of a protected call, or of a host function.
 pub(in crate::script) struct Stack<'l> {
@@ -181,7 +182,7 @@ pub(in crate::script) fn results(
         if is_lifted {
             let mut stack = Stack { lua, room: 0, state: lua.exec_raw_lua(RawLua::state) };
             let below = stack.top();
-            work(&mut stack)?;
+            work(&mut stack).inspect_err(|_| stack.remove_above(below))?;
             return Ok(Results(Location::Stack(below, stack.top())));
         }
         let mut result = Ok(());
@@ -199,11 +200,29 @@ pub(in crate::script) fn briefly(
 ) -> mlua::Result<()> {
     let and_clean = |stack: &mut Stack<'_>| {
         let (below, result) = (stack.top(), work(stack));
-        // SAFETY: the index is at most the present top, so nothing is pushed.
-        unsafe { ffi::lua_settop(stack.state, below.0.min(stack.top().0)) };
+        stack.remove_above(below);
         result
     };
     results(lua, 0, and_clean).map(drop)
+}
+
+impl Results {
+    /// Takes a single result, for a function that has more to do with it.
+    pub(in crate::script) fn into_value(self, lua: &Lua) -> mlua::Result<Value> {
+        match self.0 {
+            Location::References(mut values) => Ok(values.pop_back().unwrap_or_default()),
+            Location::Stack(below, top) => {
+                let mut stack = Stack { lua, room: 0, state: lua.exec_raw_lua(RawLua::state) };
+                stack.value(top).inspect(|_| stack.remove_above(below))
+            }
+        }
+    }
+}
+
+impl From<MultiValue> for Results {
+    fn from(values: MultiValue) -> Self {
+        Results(Location::References(values))
+    }
 }
 
 impl IntoLuaMulti for Results {
@@ -271,10 +290,15 @@ impl Stack<'_> {
         slot.0
     }
 
+    /// A slot that has at least this many values above it.
+    fn below(&self, slot: Slot, values: c_int) -> c_int {
+        assert!(slot.0 > 0, "the slot was removed");
+        self.index(Slot(slot.0 + values)) - values
+    }
+
     /// A table that is below the values that are about to be stored in it.
     fn target(&self, slot: Slot, values: c_int) -> c_int {
-        self.index(Slot(slot.0 + values));
-        self.table(slot)
+        self.table(Slot(self.below(slot, values)))
     }
 
     fn reserve(&mut self, slots: c_int) {
@@ -329,6 +353,11 @@ impl Stack<'_> {
         unsafe { ffi::lua_settop(self.state, self.index(slot) - 1) }
     }
 
+    /// Removes the values above a slot, if there are any.
+    pub(in crate::script) fn remove_above(&mut self, slot: Slot) {
+        unsafe { ffi::lua_settop(self.state, slot.0.min(self.top().0)) }
+    }
+
     pub(in crate::script) fn push(&mut self, value: &Value) -> mlua::Result<()> {
         self.push_reference(value).map(drop)
     }
@@ -378,7 +407,7 @@ impl Stack<'_> {
         self.reserve(3);
         unsafe {
             ffi::lua_clonetable(self.state, self.table(model));
-            for value in self.target(table, 3) + 1..shape.0 {
+            for value in self.below(table, 3) + 1..shape.0 {
                 ffi::lua_rawgeti_(self.state, shape.0, value - table.0 + 1);
                 ffi::lua_pushvalue(self.state, value);
                 ffi::lua_rawset(self.state, -3);
@@ -388,9 +417,9 @@ impl Stack<'_> {
         }
     }
 
-    /// Pops a value, and puts it in the place of a table below it.
-    pub(in crate::script) fn pop_into(&mut self, table: Slot) {
-        unsafe { ffi::lua_replace(self.state, self.target(table, 1)) }
+    /// Pops a value, and puts it into a slot below it.
+    pub(in crate::script) fn pop_into(&mut self, slot: Slot) {
+        unsafe { ffi::lua_replace(self.state, self.below(slot, 1)) }
     }
 
     /// Pops a value and, below it, a key, and stores them in a table.
@@ -476,9 +505,21 @@ impl Stack<'_> {
         unsafe { ffi::lua_topointer(self.state, self.index(slot)) == table.to_pointer() }
     }
 
-    /// Returns true if two slots hold the same table.
-    pub(in crate::script) fn is_same_table(&self, a: Slot, b: Slot) -> bool {
-        unsafe { ffi::lua_rawequal(self.state, self.table(a), self.table(b)) != 0 }
+    /// Passes the next fields of a table to `take` without pushing them, for as long as they are [plain](Layout::plain_field) and
+    /// it returns true. `take` must not use the VM.
+    pub(in crate::script) fn take_plain_fields<E>(
+        &self,
+        layout: Layout,
+        (table, cursor): (Slot, &mut Cursor),
+        mut take: impl FnMut(&[u8], Peeked<'_>) -> Result<bool, E>,
+    ) -> Result<(), E> {
+        let table = unsafe { ffi::lua_topointer(self.state, self.table(table)) };
+        while let Some((name, value, next)) = unsafe { layout.plain_field(table, cursor.0) }
+            && take(name, value)?
+        {
+            cursor.0 = next;
+        }
+        Ok(())
     }
 
     /// Pushes the next key and value of a table, in the order of `pairs`. Returns `None` at the end.
