@@ -41,7 +41,7 @@ pub(super) struct Host {
     /// `kvdb.req.headers`, for as long as it is empty so that its reads can be observed.
     pub(super) lazy_headers: RefCell<Option<Table>>,
     /// Not in the session, which a function may hold while it reports an error.
-    pub(super) doubts: RefCell<Warnings>,
+    pub(super) warnings: RefCell<Warnings>,
     pub(super) rejections: RefCell<Rejections>,
     /// The same goes for what decoding JSON would lose: see `functions/json_origins.rs`.
     pub(super) json_origins: RefCell<Option<Table>>,
@@ -61,7 +61,7 @@ impl Host {
             layout: Cell::new(None),
             may_compile: Cell::new(true),
             lazy_headers: RefCell::default(),
-            doubts: RefCell::default(),
+            warnings: RefCell::default(),
             rejections: RefCell::default(),
             json_origins: RefCell::default(),
             profile: RefCell::default(),
@@ -143,7 +143,7 @@ impl Host {
     }
 
     fn is_strict(&self) -> bool {
-        self.doubts.borrow().is_strict
+        self.warnings.borrow().is_strict
     }
 
     /// Reports a [doubtful operation](super::strict): with an error in strict mode, and otherwise with a warning.
@@ -166,18 +166,18 @@ impl Host {
         if !self.wants_advice() {
             return Ok(());
         }
-        self.doubts.borrow_mut().advised += 1;
+        self.warnings.borrow_mut().advised += 1;
         self.warning(lua, message)
             .and_then(|line| self.session().map(|mut session| session.log.push_advice(&line)))
     }
 
     /// Returns false once a loop has caused so many warnings that making more would slow it down.
     pub(super) fn wants_advice(&self) -> bool {
-        self.doubts.borrow().advised < ADVICE_MAX
+        self.warnings.borrow().advised < ADVICE_MAX
     }
 
     pub(super) fn is_strict_bucket(&self) -> bool {
-        self.doubts.borrow().is_strict_bucket
+        self.warnings.borrow().is_strict_bucket
     }
 
     /// Adds new reads and writes to the call's profile, and also time and steps if a sample is due.

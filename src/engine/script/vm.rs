@@ -111,7 +111,7 @@ impl Vm {
         };
         match txn.is_strict() {
             Ok(is_strict) => {
-                *self.host.doubts.borrow_mut() = Warnings::begin(is_strict || is_trigger)
+                *self.host.warnings.borrow_mut() = Warnings::begin(is_strict || is_trigger)
             }
             Err(error) => return not_run(txn, error),
         }
@@ -200,12 +200,12 @@ impl Instance {
         let broken = is_fatal || ended.as_ref().is_err_and(is_out_of_memory);
         let ended = ended.map(|value| {
             if !session.answer.has_ended() {
-                host.doubts.borrow_mut().note_returned(&call.call.name, &value);
+                host.warnings.borrow_mut().note_returned(&call.call.name, &value);
             }
         });
         let ended = outcome(host, lua, &mut session, fatal, ended);
         let handoff = session.answer.handoff.as_ref();
-        let ended = ended.and(host.doubts.take().settle(handoff, &mut session.log));
+        let ended = ended.and(host.warnings.take().settle(handoff, &mut session.log));
         let review = Review::of(&session.earlier.fetches, &host.random, handoff);
         let broken = broken | session.fields.take().is_some_and(|fields| fields.clear().is_err());
         if let Some(profile) = host.profile.borrow_mut().as_mut() {

@@ -243,7 +243,7 @@ impl BucketQueue {
     /// Keeps a request whose run has missed a row, and returns the requests to rehearse. Call it within the turn.
     pub(super) fn suspend(&self, mut queued: QueuedRequest) -> Vec<Request> {
         let copy = |own: &mut QueuedRequest| {
-            std::mem::take(&mut own.may_rehearse).then(|| Request::clone(&own.request))
+            std::mem::take(&mut own.may_prefetch).then(|| Request::clone(&own.request))
         };
         let (own, mut inner) = (copy(&mut queued), self.inner.lock());
         if !queued.is_line() {

@@ -158,7 +158,7 @@ pub struct Executor {
     slow_scripts: SlowScripts,
     gate: Gate,
     /// The cached index entries of the buckets that compute ranks, by bucket and term.
-    leaves: quick_cache::sync::Cache<(BucketId, u64), RankCache>,
+    rank_caches: quick_cache::sync::Cache<(BucketId, u64), RankCache>,
     agenda: Agenda,
     open_sends: OpenSends,
     state: Arc<State>,
@@ -204,7 +204,7 @@ impl Executor {
             fetches: Fetches::new(Arc::clone(&settings.fetcher), Arc::clone(&shedding)),
             slow_scripts: SlowScripts::new(settings.slow_after),
             gate: Gate::default(),
-            leaves: quick_cache::sync::Cache::new(RANKING_BUCKETS_MAX),
+            rank_caches: quick_cache::sync::Cache::new(RANKING_BUCKETS_MAX),
             disk_reads: Arc::new(DiskReads::new(Arc::clone(&shedding))),
             shedding,
             agenda: Agenda::default(),

@@ -93,7 +93,7 @@ pub(super) struct QueuedRequest {
     /// The start of its last run.
     pub(super) begun: Instant,
     /// True until its rows have been loaded once. Until then, its runs stop at a miss.
-    pub(super) may_rehearse: bool,
+    pub(super) may_prefetch: bool,
     /// Set from its first `kvdb.fetch` on.
     pub(super) fetching: Option<Box<Fetching>>,
     /// Notes when the request reaches each stage, if its caller asked for that.
@@ -115,7 +115,7 @@ impl QueuedRequest {
     pub(super) fn new(request: Request, since: u32, reply: Reply, _admitted: Admitted) -> Self {
         let arrived = Instant::now();
         QueuedRequest {
-            may_rehearse: request.is_routine(),
+            may_prefetch: request.is_routine(),
             request: Box::new(request),
             run: 0,
             since,

@@ -222,7 +222,7 @@ impl Turn<'_> {
             match TurnSnapshot::of(self.queue.bucket, self.executor.state.view()) {
                 Ok(Some(found)) => {
                     overlay.trim(&found.meta);
-                    overlay.leaves = self.executor.leaves.get(&(self.queue.bucket, term));
+                    overlay.rank_cache = self.executor.rank_caches.get(&(self.queue.bucket, term));
                     *snapshot = Some(found);
                 }
                 Ok(None) => {
@@ -256,7 +256,7 @@ impl Turn<'_> {
         queued.reach(Stage::Begun);
         let evaluate = || eval::evaluate(&mut context, overlay);
         let (evaluation, has_missed) =
-            if queued.may_rehearse { memory_only(evaluate) } else { (evaluate(), false) };
+            if queued.may_prefetch { memory_only(evaluate) } else { (evaluate(), false) };
         if has_missed {
             self.queue.return_overlay(evaluation.overlay);
             return prefetch::submit(executor, self.queue, queued);
@@ -287,8 +287,10 @@ impl Turn<'_> {
         let (executor, bucket) = (self.executor, self.queue.bucket);
         queued.reply.note_run(&output, step);
         wake.after_run(&executor.agenda, bucket);
-        if std::mem::take(&mut overlay.wants_leaves) {
-            executor.leaves.insert((bucket, term), overlay.leaves.get_or_insert_default().clone());
+        if std::mem::take(&mut overlay.wants_rank_cache) {
+            executor
+                .rank_caches
+                .insert((bucket, term), overlay.rank_cache.get_or_insert_default().clone());
         }
         match output {
             Output::Wrote(written, answer) => {

@@ -158,7 +158,7 @@ impl Transaction {
     pub(super) fn replace_view(&mut self, view: SharedView) {
         (self.view, self.policy, self.catalog, self.scanned) = (view, None, None, None);
         self.recent.clear();
-        (self.overlay.setup, self.overlay.leaves) = (None, None);
+        (self.overlay.setup, self.overlay.rank_cache) = (None, None);
     }
 
     /// Refuses all writes from now on.

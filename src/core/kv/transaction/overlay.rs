@@ -25,9 +25,9 @@ pub struct Overlay {
     /// Set while several transactions run on one view.
     pub(super) setup: Option<Box<CallCache>>,
     /// Set if its owner keeps such a cache for the bucket.
-    pub leaves: Option<RankCache>,
+    pub rank_cache: Option<RankCache>,
     /// True once a rank has missed that cache.
-    pub wants_leaves: bool,
+    pub wants_rank_cache: bool,
     /// The bucket's revision after the newest command.
     revision: u64,
     /// The bucket's time after the newest command.
@@ -96,7 +96,7 @@ impl Overlay {
     /// Adds a proposed command on top. `delta` is its change of the bucket's counts.
     pub fn push(&mut self, id: CommandId, now: u64, writes: impl Into<Vec<Write>>, delta: Counts) {
         let mut writes = writes.into();
-        self.leaves.iter().for_each(|leaves| leaves.advance(self.head(), id, &writes));
+        self.rank_cache.iter().for_each(|cache| cache.advance(self.head(), id, &writes));
         self.revision += 1;
         self.now = self.now.max(now);
         self.counts = self.counts.plus(delta);
@@ -114,7 +114,7 @@ impl Overlay {
     /// Notes that the newest command changes the bucket's placement.
     pub fn note_placing(&mut self) {
         self.placing = Some(self.head());
-        self.leaves.iter().for_each(RankCache::clear);
+        self.rank_cache.iter().for_each(RankCache::clear);
     }
 
     /// Returns true while such a command is ahead of the view. Nothing may run on top of it.

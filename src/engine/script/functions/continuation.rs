@@ -25,7 +25,7 @@ impl Continuation {
             let is_wanted = wanted.as_string().is_some_and(|wanted| wanted == name);
             let value = if is_wanted { fields.raw_get(true)? } else { Value::Nil };
             if let Value::String(text) = &value {
-                host.doubts.borrow_mut().note_continued(&text.as_bytes());
+                host.warnings.borrow_mut().note_continued(&text.as_bytes());
             }
             Ok(value)
         })?;
@@ -44,7 +44,7 @@ impl Continuation {
     ) -> mlua::Result<()> {
         fields.raw_set(true, lua_string(lua, &value)?)?;
         fields.set_metatable(Some(self.metatable.clone()))?;
-        host.doubts.borrow_mut().note_cut_list(
+        host.warnings.borrow_mut().note_cut_list(
             self.name,
             value,
             &script_line(lua).unwrap_or_default(),

@@ -67,7 +67,7 @@ pub(super) fn kvdb(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     let array_mt = lua.create_table()?;
     kvdb.raw_set("now", function(lua, host, |host, _, ()| host.now())?)?;
     let strict = |host: &Host, _: &Lua, ()| {
-        host.doubts.borrow_mut().is_strict = true;
+        host.warnings.borrow_mut().is_strict = true;
         Ok(())
     };
     kvdb.raw_set("strict", function(lua, host, strict)?)?;
