@@ -243,6 +243,16 @@ def process_seconds(pid: int) -> float:
     return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
 
 
+def wait_until_idle(cluster: Cluster) -> None:
+    """Waits for a cluster's compactions, which would slow the other cluster's load."""
+    for _ in range(120):
+        before = sum(map(process_seconds, cluster.pids))
+        time.sleep(1)
+        if sum(map(process_seconds, cluster.pids)) - before < 0.1:
+            return
+    sys.exit("the baseline was still busy two minutes after its load")
+
+
 def measure(generator: str, cluster: Cluster, load: str, seconds: float) -> dict[str, float]:
     """Runs one round, and returns the microseconds per operation by kind of thread."""
     before, total = thread_times(cluster), sum(map(process_seconds, cluster.pids))
@@ -284,7 +294,9 @@ def compare(binaries: list[str], load: str, rounds: int, seconds: float) -> None
         databases = [Kvdb(cluster.url, own) for cluster, own in zip(clusters, binaries, strict=True)]
         if size := TPCC.get(load):
             write_population(Path(folder), size)
-            old, new = (database.load(Path(folder)) for database in databases)
+            old = databases[0].load(Path(folder))
+            wait_until_idle(clusters[0])
+            new = databases[1].load(Path(folder))
             say(f"\n{load}: `kvdb load` took {old:.1f} s with the baseline and {new:.1f} s now, ratio {new / old:.2f}")
         for number in range(rounds):
             order = 1 if number % 2 == 0 else -1
