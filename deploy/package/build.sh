@@ -57,9 +57,11 @@ stage() {
     install -D -m 644 "$checkout/deploy/kvdb.service" "$prefix/lib/systemd/system/kvdb.service"
     install -D -m 644 "$here/kvdb.sysusers" "$prefix/lib/sysusers.d/kvdb.conf"
     "$here/book.py" "$share/doc/kvdb/html" >/dev/null
-    # The server's messages cite docs/, and the guides use deploy/. Hidden files stay out, because a `.env` has secrets.
+    # The server's messages cite docs/, and the guides use deploy/ and the clients.
+    # Hidden files stay out, because a `.env` has secrets.
     tar --create --directory "$checkout" --exclude='.*' --exclude=__pycache__ --exclude=book.toml --mode=u+w,go=rX \
-        docs deploy/{examples,kubernetes,monitoring,proxies,compose.yaml,kvdb.service,kvdb.toml} \
+        --exclude=node_modules docs src/clients/{python,js} \
+        deploy/{examples,kubernetes,monitoring,proxies,compose.yaml,kvdb.service,kvdb.toml} \
         | tar --extract --no-same-owner --directory "$share/doc/kvdb"
 }
 
