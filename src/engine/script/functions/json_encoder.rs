@@ -288,7 +288,7 @@ impl Encoder<'_> {
         loop {
             if let Some(layout) = self.host.layout.get().filter(|_| texts.is_none()) {
                 let take = |name: &[u8], value: Peeked<'_>| self.plain_field(start, name, &value);
-                stack.take_plain_fields(layout, (table, &mut cursor), take)?;
+                layout.take_plain_fields(stack, (table, &mut cursor), take)?;
             }
             let Some((key, value)) = stack.push_next(table, &mut cursor) else { break };
             let mut digits = String::new();

@@ -11,7 +11,7 @@ use std::mem::MaybeUninit;
 
 use mlua::{Function, Lua, Table, Value, Variadic, ffi};
 
-use super::raw::{PROXY_STATE, Peeked};
+use super::raw::{Cursor, PROXY_STATE, Peeked, Slot, Stack};
 
 // These are the beginnings of the structures in Luau's `lobject.h` and `lstate.h`.
 
@@ -186,32 +186,39 @@ impl Layout {
             })
     }
 
-    /// Returns the field that `lua_rawiter` would find at a position, and the position after it. Returns `None` unless the name
-    /// is a string, and the value a string or a number.
-    ///
-    /// # Safety
-    ///
-    /// The pointer must be that of a table, whose fields stay as they are for `'t`.
-    pub(super) unsafe fn plain_field<'t>(
+    /// Passes the next fields of a table to `take` without pushing them, for as long as their names are strings, their values
+    /// are strings or numbers, and it returns true. `take` must not use the VM.
+    pub(in crate::script) fn take_plain_fields<E>(
         self,
-        table: *const c_void,
-        position: c_int,
-    ) -> Option<(&'t [u8], Peeked<'t>, c_int)> {
-        // SAFETY: the layout is verified, and only nodes of the table are read.
+        stack: &Stack<'_>,
+        (table, cursor): (Slot, &mut Cursor),
+        mut take: impl FnMut(&[u8], Peeked<'_>) -> Result<bool, E>,
+    ) -> Result<(), E> {
+        // SAFETY: the layout is verified. The stack keeps the table alive, and nothing changes it meanwhile.
         unsafe {
-            let LuaTable { shape, parts, .. } = &*table.cast::<LuaTable>();
+            let LuaTable { shape, parts, .. } = &*stack.table_address(table).cast::<LuaTable>();
             let nodes = std::slice::from_raw_parts(parts.nodes, 1 << shape.log2_nodes);
-            let rest = nodes.get((position as usize).checked_sub(shape.items as usize)?..)?;
-            let (node, next) =
-                rest.iter().zip(position + 1..).find(|(node, _)| node.value.2 != ffi::LUA_TNIL)?;
-            let value = &raw const node.value;
-            let value = match (c_int::from(node.key_type_and_next[0] & 15), node.value.2) {
-                (ffi::LUA_TSTRING, ffi::LUA_TSTRING) => Peeked::Text(text(*value.cast())),
-                (ffi::LUA_TSTRING, ffi::LUA_TNUMBER) => Peeked::Number(*value.cast()),
-                _ => return None,
-            };
-            Some((text(node.key), value, next))
+            // A cursor counts the items of the array, and then the nodes.
+            let passed = (cursor.0 as usize).checked_sub(shape.items as usize);
+            for node in nodes.iter().skip(passed.unwrap_or(nodes.len())) {
+                let value = &raw const node.value;
+                let is_taken = match (c_int::from(node.key_type_and_next[0] & 15), node.value.2) {
+                    (_, ffi::LUA_TNIL) => true,
+                    (ffi::LUA_TSTRING, ffi::LUA_TSTRING) => {
+                        take(text(node.key), Peeked::Text(text(*value.cast())))?
+                    }
+                    (ffi::LUA_TSTRING, ffi::LUA_TNUMBER) => {
+                        take(text(node.key), Peeked::Number(*value.cast()))?
+                    }
+                    _ => false,
+                };
+                if !is_taken {
+                    break;
+                }
+                cursor.0 += 1;
+            }
         }
+        Ok(())
     }
 
     /// Asks `step` before the interrupt that mlua has set, with the memory in use. If it returns true, the step is done.

@@ -15,7 +15,7 @@
 
 mod wrappers;
 
-use std::ffi::{CStr, c_int};
+use std::ffi::{CStr, c_int, c_void};
 
 use mlua::state::RawLua;
 use mlua::{FromLua, FromLuaMulti, IntoLua, IntoLuaMulti, Lua, MultiValue, Table, Value, ffi};
@@ -24,7 +24,6 @@ pub(in crate::script) use self::wrappers::{
     PROXY_STATE, to_number, with_check, with_detour, with_hook,
 };
 use super::fallible::lifting_memory_limit;
-use super::layout::Layout;
 
 /// The stack of a protected call, or of a host function.
 pub(in crate::script) struct Stack<'l> {
@@ -63,7 +62,7 @@ pub(in crate::script) enum Peeked<'s> {
 
 /// The progress of an iteration over a table.
 #[derive(Default)]
-pub(in crate::script) struct Cursor(c_int);
+pub(in crate::script) struct Cursor(pub(super) c_int);
 
 /// Runs `work` on a stack that holds the arguments. Returns its result, and the value that it has left on top.
 ///
@@ -505,21 +504,8 @@ impl Stack<'_> {
         unsafe { ffi::lua_topointer(self.state, self.index(slot)) == table.to_pointer() }
     }
 
-    /// Passes the next fields of a table to `take` without pushing them, for as long as they are [plain](Layout::plain_field) and
-    /// it returns true. `take` must not use the VM.
-    pub(in crate::script) fn take_plain_fields<E>(
-        &self,
-        layout: Layout,
-        (table, cursor): (Slot, &mut Cursor),
-        mut take: impl FnMut(&[u8], Peeked<'_>) -> Result<bool, E>,
-    ) -> Result<(), E> {
-        let table = unsafe { ffi::lua_topointer(self.state, self.table(table)) };
-        while let Some((name, value, next)) = unsafe { layout.plain_field(table, cursor.0) }
-            && take(name, value)?
-        {
-            cursor.0 = next;
-        }
-        Ok(())
+    pub(super) fn table_address(&self, table: Slot) -> *const c_void {
+        unsafe { ffi::lua_topointer(self.state, self.table(table)) }
     }
 
     /// Pushes the next key and value of a table, in the order of `pairs`. Returns `None` at the end.
