@@ -125,8 +125,10 @@ pub(in crate::kv) fn run(operations: &[BatchOperation], txn: &mut Transaction) -
         let text = format!("a transaction has at most {BATCH_OPERATIONS_MAX} operations");
         return Err(Error::invalid(text));
     }
-    let sets = operations.iter().filter(|own| matches!(own, BatchOperation::Set { .. }));
-    txn.expect_keys(sets.map(|operation| operation.key().bytes()))?;
+    let is_plain = |own: &&BatchOperation| {
+        matches!(own, BatchOperation::Set { .. } | BatchOperation::Get { .. })
+    };
+    txn.expect_keys(operations.iter().filter(is_plain).map(|operation| operation.key().bytes()))?;
     let (mut results, mut bytes) = (Vec::with_capacity(operations.len()), 0);
     for operation in operations {
         let result = operation.run(txn)?;

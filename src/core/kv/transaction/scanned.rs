@@ -49,7 +49,7 @@ impl Transaction {
         }
     }
 
-    /// Prepares for writing these keys. If their whole range is empty, one scan shows that. Unsorted keys are probably far apart,
+    /// Prepares for reading or writing these keys. If their whole range is empty, one scan shows that. Unsorted keys are probably far apart,
     /// and the scan could then step over many deleted rows.
     pub(in crate::kv) fn expect_keys<'k>(
         &mut self,
