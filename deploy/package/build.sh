@@ -60,7 +60,7 @@ stage() {
     # The server's messages cite docs/, and the guides use deploy/ and the clients.
     # Hidden files stay out, because a `.env` has secrets.
     tar --create --directory "$checkout" --exclude='.*' --exclude=__pycache__ --exclude=book.toml --mode=u+w,go=rX \
-        --exclude=node_modules docs src/clients/{python,js} \
+        --exclude=node_modules docs src/clients/{python,js,rust/README.md} \
         deploy/{examples,kubernetes,monitoring,proxies,compose.yaml,kvdb.service,kvdb.toml} \
         | tar --extract --no-same-owner --directory "$share/doc/kvdb"
 }
