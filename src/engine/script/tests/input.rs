@@ -326,6 +326,21 @@ fn input_that_is_not_read_is_logged() {
 }
 
 #[test]
+fn an_uploaded_file_with_a_byte_order_mark_leaves_the_query_alone() {
+    let world = &mut world();
+    world.vars = [("id".into(), "a".into())].into();
+    for media in ["", "text/plain", "application/x-www-form-urlencoded"] {
+        for text in ["{\"a\":1}\n{\"a\":2}", "{\"id\":7}", "{\"id\":\"b\"}", "{a}", "[1]"] {
+            let headers = [("content-type".into(), media.into())].into();
+            let body = format!("\u{feff}{text}").into();
+            world.request = HttpRequest { body, headers, ..HttpRequest::default() };
+            let printed = world.prints("kvdb.print(kvdb.input({id = 'string'}).id)");
+            assert_eq!(printed, "a", "{media}: {text}");
+        }
+    }
+}
+
+#[test]
 fn listed_records_are_tables_and_their_keys_come_apart() {
     let source = r#"local parts = {"l", 7, "a:%3A", "0000000000000000007", ""}
         for n = 1, 3 do kvdb.json.set(kvdb.key("l", n), {amount = n}) end

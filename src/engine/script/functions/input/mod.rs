@@ -18,6 +18,7 @@ use crate::script::kind::CallKind;
 use crate::script::log::REJECTED_INPUT;
 use crate::script::luau::binding::function;
 use crate::script::luau::budget::OrMessage;
+use crate::script::luau::compile::BYTE_ORDER_MARK;
 use crate::script::luau::raw::{Cursor, FIRST, SECOND, Slot, Stack, THIRD, with_stack};
 use crate::script::luau::stack::raise;
 
@@ -64,6 +65,8 @@ struct Sources {
     is_form: bool,
     /// True if the body is JSON, but `kvdb.var` has it as a form.
     is_also_form: bool,
+    /// True if the body only fills in absent parameters. It may be an uploaded file, which release 0.7 did not read.
+    is_fallback: bool,
     /// The media type of a body that has no parameters which can be read.
     unread: Option<String>,
     object: Option<Table>,
@@ -98,12 +101,14 @@ impl Sources {
         // These are the types that curl and browsers send with JSON unless they are told otherwise. A line has no type of its own.
         let is_form = !is_line && media == "application/x-www-form-urlencoded";
         let is_default = is_line || is_form || matches!(media.as_str(), "" | "text/plain");
-        let is_json = (!is_line && (media == "application/json" || media.ends_with("+json")))
-            || (is_default && json_start(body) == Some(b'{'));
-        let sources = match is_json
+        let is_declared = !is_line && (media == "application/json" || media.ends_with("+json"));
+        let is_fallback = !is_declared && body.starts_with(BYTE_ORDER_MARK.as_bytes());
+        let parsed = (is_declared || is_default && json_start(body) == Some(b'{'))
             .then(|| json::parse(host, lua, array_mt, body, true))
             .transpose()?
-        {
+            .filter(|parsed| parsed.is_ok() || !is_fallback);
+        let is_json = parsed.is_some();
+        let sources = match parsed {
             None => Sources::default(),
             Some(Ok(object)) if rule::is_object(lua, &object, array_mt)? => {
                 Sources::of_object(&object)?
@@ -121,6 +126,7 @@ impl Sources {
             request: Some(request),
             is_form: is_form && !is_json,
             is_also_form: is_form && is_json,
+            is_fallback,
             ..sources
         })
     }
@@ -259,7 +265,9 @@ fn read(
                 let mut texts = sources.texts_of(host, name)?;
                 sources.warn_if_unread(host, lua, name, &texts)?;
                 rule.gather(&mut texts)?;
-                rule.apply(texts.into_iter().chain(sources.field(stack, key)?))?
+                let field =
+                    sources.field(stack, key)?.filter(|_| texts.is_empty() || !sources.is_fallback);
+                rule.apply(texts.into_iter().chain(field))?
             }
             Err(problem) => return Ok(Err(format!("`{name}` {problem}"))),
         };
@@ -285,7 +293,11 @@ fn read(
 
 /// The first byte of a text that may be JSON.
 fn json_start(text: &[u8]) -> Option<u8> {
-    text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text).trim_ascii_start().first().copied()
+    text.strip_prefix(BYTE_ORDER_MARK.as_bytes())
+        .unwrap_or(text)
+        .trim_ascii_start()
+        .first()
+        .copied()
 }
 
 /// Ends the call as `kvdb.abort(400, message)` does.
