@@ -23,6 +23,7 @@ from collections import defaultdict, deque
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
@@ -243,16 +244,6 @@ def process_seconds(pid: int) -> float:
     return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
 
 
-def wait_until_idle(cluster: Cluster) -> None:
-    """Waits for a cluster's compactions, which would slow the other cluster's load."""
-    for _ in range(120):
-        before = sum(map(process_seconds, cluster.pids))
-        time.sleep(1)
-        if sum(map(process_seconds, cluster.pids)) - before < 0.1:
-            return
-    sys.exit("the baseline was still busy two minutes after its load")
-
-
 def measure(generator: str, cluster: Cluster, load: str, seconds: float) -> dict[str, float]:
     """Runs one round, and returns the microseconds per operation by kind of thread."""
     before, total = thread_times(cluster), sum(map(process_seconds, cluster.pids))
@@ -286,24 +277,27 @@ def allocations(generator: str, binary: str, load: str, *, is_baseline: bool = F
     return (runs[1][0] - runs[0][0]) / (runs[1][1] - runs[0][1])
 
 
+def measure_after_loading(binary: str, population: Path, load: str, seconds: float) -> dict[str, float]:
+    """Runs one round on new nodes. They run alone, because their compactions would slow another cluster."""
+    with tempfile.TemporaryDirectory() as folder, running(binary, Path(folder) / "nodes", load) as cluster:
+        database = Kvdb(cluster.url, binary)
+        figures = {"seconds of `kvdb load`": database.load(population), **measure(binary, cluster, load, seconds)}
+        check_consistency(database.rows, TPCC[load])
+    return defaultdict(float, figures)
+
+
 def compare(binaries: list[str], load: str, rounds: int, seconds: float) -> None:
     generator, pairs = binaries[0], []
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
-        runs = (running(own, Path(folder) / str(at), load, is_baseline=at == 0) for at, own in enumerate(binaries))
-        clusters = [stack.enter_context(run) for run in runs]
-        databases = [Kvdb(cluster.url, own) for cluster, own in zip(clusters, binaries, strict=True)]
         if size := TPCC.get(load):
             write_population(Path(folder), size)
-            old = databases[0].load(Path(folder))
-            wait_until_idle(clusters[0])
-            new = databases[1].load(Path(folder))
-            say(f"\n{load}: `kvdb load` took {old:.1f} s with the baseline and {new:.1f} s now, ratio {new / old:.2f}")
+            sides = [partial(measure_after_loading, own, Path(folder)) for own in binaries]
+        else:
+            runs = (running(own, Path(folder) / str(at), load, is_baseline=at == 0) for at, own in enumerate(binaries))
+            sides = [partial(measure, generator, stack.enter_context(run)) for run in runs]
         for number in range(rounds):
             order = 1 if number % 2 == 0 else -1
-            pairs.append([measure(generator, cluster, load, seconds) for cluster in clusters[::order]][::order])
-        if size:
-            for database in databases:
-                check_consistency(database.rows, size)
+            pairs.append([side(load, seconds) for side in sides[::order]][::order])
     say(f"\n{load + ', µs per operation':<34}{'baseline':>10}{'now':>10}{'ratio':>8}  range of {rounds} pairs")
     for kind in sorted(pairs[0][0], key=lambda kind: (":" not in kind, kind)):
         old, new = (statistics.median(pair[side][kind] for pair in pairs) for side in (0, 1))
