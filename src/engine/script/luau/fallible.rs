@@ -40,8 +40,8 @@ const SMALL_BYTES: usize = 4 << 10;
 /// are small.
 ///
 /// With a limit, mlua makes each string and each table in a protected call, which takes several times as long
-/// as making it. The limit can be exceeded by little more than [`SMALL_BYTES`], and only once: the next
-/// allocation meets it.
+/// as making it. The limit can be exceeded by [`SMALL_BYTES`], or by the tables of that much JSON, and only
+/// once: the next allocation meets it.
 pub(in crate::script) fn without_memory_limit<T>(
     lua: &Lua,
     bytes: usize,
