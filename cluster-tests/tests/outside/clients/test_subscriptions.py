@@ -52,6 +52,12 @@ def test_latest_skips_to_the_last_complete_update(play):
     play([backlog], live("a", "b", "c"), live("c", options={"latest": True}))
 
 
+@on(["node"])
+def test_latest_skips_a_backlog_that_is_slow_to_parse(play):
+    backlog = stream("a", tail=":\n" * 14_000 + "id: 2\ndata: b\n\n", hang=True)
+    play([backlog], live("b", options={"latest": True}))
+
+
 @on()
 def test_latest_loses_neither_the_last_update_nor_the_failure(play):
     actions = [stream("a", "b"), stream("c", "b"), stream("d", "e", tail=end(403)), REJECTED]

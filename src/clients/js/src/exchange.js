@@ -91,8 +91,9 @@ export class Exchange {
   /**
    * Yields complete lines. One that was cut off is dropped.
    * @param {number} timeout
+   * @param {boolean} [readsAhead] If true, the lines that arrived together are yielded without a pause.
    */
-  async *lines(timeout) {
+  async *lines(timeout, readsAhead) {
     /** @type {Uint8Array[]} */
     let parts = [];
     let size = 0;
@@ -100,7 +101,7 @@ export class Exchange {
       for (let end; (end = chunk.indexOf(10)) >= 0; chunk = chunk.subarray(end + 1)) {
         yield toText(concat([...parts, chunk.subarray(0, end)], size + end));
         [parts, size] = [[], 0];
-        await shareEventLoop();
+        if (!readsAhead) await shareEventLoop();
       }
       checkSize((size += chunk.length));
       parts.push(chunk);

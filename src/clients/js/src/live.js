@@ -61,7 +61,7 @@ export async function* live(nodes, request, { headers, idle = 25_000, transport,
   const recovery = new Recovery(call, options);
   /** @type {Reader} */
   const read = (exchange) => {
-    const events = readEvents(exchange.lines(idle));
+    const events = readEvents(exchange.lines(idle, latest));
     return latest ? newest(events) : events;
   };
   const suitsSocket = chooseTransport(nodes, call.headers, transport);
