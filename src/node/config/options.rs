@@ -139,7 +139,7 @@ table! {
         state_memory_bytes: usize, "KVDB_STATE_MEMORY_BYTES", "N", size;
         /// Size of the changes that the state collects in memory before it writes them to a file, in bytes.
         /// For a while there may be twice as many, and more if transactions are megabytes large.
-        /// Default: 1/64 of `state-memory-bytes`, from 32 to 128 MiB.
+        /// Default: 1/32 of `state-memory-bytes`, from 32 to 128 MiB.
         write_buffer_bytes: usize, "KVDB_WRITE_BUFFER_BYTES", "N", size;
         /// Maximum number of open watches on this node. Each takes up to 32 KiB, and over HTTP/1 a connection.
         /// Default: 30000, or fewer if the limit on open files is low; the log says how many.
@@ -323,7 +323,7 @@ impl Config {
     /// The size of the changes in memory before they are written to a file, in bytes.
     pub fn write_buffer_bytes(&self) -> usize {
         self.write_buffer_bytes
-            .unwrap_or_else(|| (self.state_memory_bytes() / 64).clamp(32 << 20, 128 << 20))
+            .unwrap_or_else(|| (self.state_memory_bytes() / 32).clamp(32 << 20, 128 << 20))
     }
 
     /// The base URL at which clients reach this node, without a slash at the end.
