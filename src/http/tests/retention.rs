@@ -60,7 +60,7 @@ async fn retries_are_replayed_once_the_leader_filters_its_lookups() {
         let line = |number| format!("{{\"incr\":\"n\",\"idempotency_key\":\"{number}\"}}\n");
         edge.send("POST /b/scripts/", &[], &(0..calls).map(line).collect::<String>()).await;
         assert_eq!(edge.request("GET /b/n").await.brief(), format!("200 {calls}"));
-        until(&edge, "b", |_| !edge.node.group().state().needs_idempotency_filter()).await;
+        until(&edge, "b", |_| !edge.node.group().state().needs_filter()).await;
     }
 }
 

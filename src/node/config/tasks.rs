@@ -39,7 +39,7 @@ pub enum Task {
     Expiry,
     /// Builds indexes and runs migrations.
     Backfill,
-    /// Builds the filter of idempotency records.
+    /// Builds the filters of keys and of idempotency records.
     IdempotencyFilter,
     /// Frees the space of deleted buckets.
     Reclaim,

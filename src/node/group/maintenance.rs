@@ -1,4 +1,4 @@
-//! Maintenance of buckets: advances their time, indexes their idempotency records, and frees the space of deleted ones.
+//! Maintenance of buckets: advances their time, builds the filters of their rows, and frees the space of deleted ones.
 //!
 //! A *tick* is a command that says that it is later. A read asks for one if something has expired and the log does not say so
 //! yet.
@@ -38,15 +38,15 @@ impl Group {
         self.run(bucket, tick, None).await.map(drop).map_err(|failure| failure.error)
     }
 
-    /// Builds the filter of idempotency records, if one is due.
+    /// Builds a filter of absent rows, if one is due.
     pub(super) async fn filter_records(&self) -> Next {
-        if self.0.state.needs_idempotency_filter() {
+        if self.0.state.needs_filter() {
             let (state, stop) = (self.0.state.clone(), StopOnDrop::default());
             let stopped = stop.0.clone();
-            let build = move || state.build_idempotency_filter(&stopped);
+            let build = move || state.build_filter(&stopped);
             match async { spawn_low_priority("filter", build)?.await? }.await {
                 Ok(is_built) => {
-                    tracing::debug!(target: "kvdb::group::upkeep", is_built, "a filter of idempotency records was due")
+                    tracing::debug!(target: "kvdb::group::upkeep", is_built, "a filter of absent rows was due")
                 }
                 Err(error) => self.0.host.stop_if_corrupt(&error),
             }

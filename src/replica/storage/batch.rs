@@ -71,7 +71,7 @@ impl Batch {
         };
         let row_cache = &self.db.row_cache;
         let puts = rows.iter().filter(|(_, value)| value.is_some()).map(|(key, _)| *key);
-        let committing = self.db.idempotency_filter.begin_commit(puts);
+        let committing = self.db.filters.each_ref().map(|filter| filter.begin_commit(puts.clone()));
         let changes = rows.iter().map(|(key, value)| (*key, value.is_some()));
         self.db.gaps.begin_commit(
             row_cache.last_commit() + 1,

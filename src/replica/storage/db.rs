@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use kvdb_core::error::{Error, MAKE_SPACE, Result};
+use kvdb_core::kv::Table;
 use parking_lot::Mutex;
 use rocksdb::perf::{PerfStatsLevel, set_perf_stats};
 use rocksdb::properties::{ACTUAL_DELAYED_WRITE_RATE, IS_WRITE_STOPPED};
@@ -15,10 +16,10 @@ use rocksdb::{
     LruCacheOptions, Options, WriteBatch, WriteBufferManager, WriteOptions,
 };
 
+use super::absence_filter::AbsenceFilter;
 use super::compaction_limit::{CompactionLimit, LEVEL_0_FILES, LEVEL_BYTES};
 use super::full_disk::{RESUME_TIME_MAX, SpaceWaits, is_stuck};
 use super::gaps::{Gaps, ScanWork};
-use super::idempotency_filter::IdempotencyFilter;
 use super::read_time::{ReadTime, note_miss};
 use super::row_cache::{self, RowCache};
 use super::space::Space;
@@ -120,7 +121,7 @@ pub(super) struct Db {
     pub(super) row_cache: RowCache,
     pub(super) gaps: Gaps,
     pub(super) scan_work: ScanWork,
-    pub(super) idempotency_filter: IdempotencyFilter,
+    pub(super) filters: [AbsenceFilter; 2],
     pub(super) read_time: ReadTime,
     path: PathBuf,
     /// Tells the directory from a copy that has taken its place.
@@ -169,7 +170,7 @@ impl Db {
             row_cache: RowCache::new(row_cache_bytes),
             gaps: Gaps::default(),
             scan_work: ScanWork::default(),
-            idempotency_filter: IdempotencyFilter::default(),
+            filters: [Table::Idempotency, Table::Key].map(AbsenceFilter::new),
             read_time: ReadTime::default(),
             path: path.to_owned(),
             inode: path.metadata().ok().map(|found| found.ino()),
@@ -201,6 +202,12 @@ impl Db {
 
     pub(super) fn rocks(&self) -> &rocksdb::DB {
         self.rocks.as_ref().expect("taken only by drop")
+    }
+
+    /// Returns a filter that is worth building. That of the keys reads all values, so it needs data that fits the cache.
+    pub(super) fn due_filter(&self) -> Option<&AbsenceFilter> {
+        let fits = self.row_cache.is_eager.load(Ordering::Relaxed);
+        self.filters.iter().find(|filter| filter.is_due() && (fits || filter.table != Table::Key))
     }
 
     /// Reads the newest value of a row.

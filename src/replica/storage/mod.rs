@@ -25,6 +25,7 @@
 //! - `CURRENT` and `IDENTITY` are replaced as a whole: write a new file, sync it, rename it, sync the
 //!   directory.
 
+mod absence_filter;
 mod arriving;
 mod batch;
 mod checkpoint;
@@ -34,7 +35,6 @@ mod directory;
 mod files;
 mod full_disk;
 mod gaps;
-mod idempotency_filter;
 mod kept_tables;
 #[cfg(test)]
 mod mirror;

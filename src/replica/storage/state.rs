@@ -16,7 +16,7 @@ use super::db::{Db, Memory, Tuning, storage_error};
 use super::directory::{DataDir, sync_parent, write_durably};
 use super::view::{Latest, SnapshotView};
 
-/// The filter of idempotency records takes at most `1 / FILTER_SHARE` of the state's memory, in addition to it.
+/// A filter of absent rows takes at most `1 / FILTER_SHARE` of the state's memory, in addition to it.
 const FILTER_SHARE: u64 = 8;
 /// Table files fit the cache if it has this many times their size. Their blocks are not compressed there.
 const EXPANSION: u64 = 4;
@@ -195,15 +195,16 @@ impl State {
         self.db().reclaim()
     }
 
-    /// Returns true if searches for idempotency records call for [`State::build_idempotency_filter`].
-    pub fn needs_idempotency_filter(&self) -> bool {
-        self.db().idempotency_filter.is_due()
+    /// Returns true if searches for rows call for [`State::build_filter`].
+    pub fn needs_filter(&self) -> bool {
+        self.db().due_filter().is_some()
     }
 
     /// Builds a filter that saves such searches, and returns true if it did. This reads all records, until `stop` is set.
-    pub fn build_idempotency_filter(&self, stop: &AtomicBool) -> Result<bool> {
+    pub fn build_filter(&self, stop: &AtomicBool) -> Result<bool> {
         let (db, bytes_max) = (self.db(), self.tuning.memory_bytes as u64 / FILTER_SHARE);
-        db.idempotency_filter.build(|| SnapshotView::numbered(&db), bytes_max, stop)
+        let Some(filter) = db.due_filter() else { return Ok(false) };
+        filter.build(|| SnapshotView::numbered(&db), bytes_max, stop)
     }
 
     /// The work of scans since the last call.

@@ -61,12 +61,12 @@ impl Get for Latest {
 
 impl Get for SnapshotView {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
-        let Db { row_cache, idempotency_filter, .. } = &**self.snapshot.borrow_owner();
-        if idempotency_filter.excludes(key, self.at) {
-            return Ok(None);
-        }
+        let Db { row_cache, filters, .. } = &**self.snapshot.borrow_owner();
         if let Some(value) = row_cache.get(key, self.at) {
             return Ok(value);
+        }
+        if filters.iter().any(|filter| filter.excludes(key, self.at)) {
+            return Ok(None);
         }
         let value = self.get_uncached(key)?;
         row_cache.insert(key, value.as_ref(), self.at);

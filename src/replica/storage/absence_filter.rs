@@ -1,12 +1,12 @@
-//! A Bloom filter of the idempotency records. Nearly every key is new, and RocksDB must probe each memtable and file to
-//! find that out, while the bucket's other calls wait.
+//! A Bloom filter of one table's records in all buckets. Nearly every idempotency key is new, as is the key of each insert.
+//! RocksDB must probe each memtable and file to find that out, while the bucket's other calls wait.
 //!
 //! Commits are numbered as in [`row_cache`](super::row_cache). A filter has every record of every state from its commit on:
 //! - It is installed between two commits, together with the view from which it is then filled. It is used only once that
 //!   is done, and not by older views.
 //! - A commit adds its records before it writes them to RocksDB.
 //!
-//! Expired records stay in it, so it is dropped when it is full. Only a node that keeps searching builds the next one.
+//! Deleted records stay in it, so it is dropped when it is full. Only a node that keeps searching builds the next one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -16,19 +16,21 @@ use kvdb_core::kv::{Table, View, keyspace, store};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Searches in RocksDB from which a filter is worth building.
+/// Searches in RocksDB from which a filter of idempotency records is worth building.
 const SEARCHES_MIN: u64 = 1000;
-/// A search takes about as long as scanning this many records.
+/// A search takes about as long as scanning this many records, or this many bytes of values.
 const RECORDS_PER_SEARCH: u64 = 16;
-/// Records that a filter holds besides twice those that exist when it is built.
+const BYTES_PER_SEARCH: u64 = 16 << 10;
+/// Records that a filter holds besides twice those that exist when it is built. It may use a share of its limit for more.
 const SPARE_RECORDS: u64 = 1 << 20;
+const SPARE_SHARE: u64 = 64;
 /// With five bits of a word for each record, a full filter has 2 % false positives.
 const RECORDS_PER_WORD: u64 = 6;
 const BITS_PER_RECORD: u64 = 5;
 
-/// The filter of one database.
-#[derive(Default)]
-pub(super) struct IdempotencyFilter {
+/// The filter of the keys, or of the idempotency records, of one database.
+pub(super) struct AbsenceFilter {
+    pub(super) table: Table,
     current: RwLock<Option<Arc<Bloom>>>,
     /// Held during a commit.
     committing: Mutex<()>,
@@ -38,16 +40,22 @@ pub(super) struct IdempotencyFilter {
 }
 
 struct Bloom {
+    table: Table,
     words: Box<[AtomicU64]>,
     records: AtomicU64,
     /// The first commit for which it is complete; the maximum while it is being filled.
     since: AtomicU64,
 }
 
-impl IdempotencyFilter {
+impl AbsenceFilter {
+    pub(super) fn new(table: Table) -> Self {
+        let (current, committing, searches, searches_due) = Default::default();
+        AbsenceFilter { table, current, committing, searches, searches_due }
+    }
+
     /// Returns true if a key is that of a record which a view with the commits up to `at` certainly lacks.
     pub(super) fn excludes(&self, key: &[u8], at: u64) -> bool {
-        if !keyspace::is_in_table(key, Table::Idempotency) {
+        if !keyspace::is_in_table(key, self.table) {
             return false;
         }
         match &*self.current.read() {
@@ -67,7 +75,7 @@ impl IdempotencyFilter {
         let committing = self.committing.lock();
         let current = self.current.read().clone();
         if let Some(bloom) = current {
-            let records = puts.filter(|key| keyspace::is_in_table(key, Table::Idempotency));
+            let records = puts.filter(|key| keyspace::is_in_table(key, self.table));
             records.for_each(|key| bloom.insert(key));
             if bloom.is_full() {
                 *self.current.write() = None;
@@ -78,7 +86,9 @@ impl IdempotencyFilter {
 
     /// Returns true if the searches so far may have cost as much as building a filter.
     pub(super) fn is_due(&self) -> bool {
-        let due = self.searches_due.load(Ordering::Relaxed).max(SEARCHES_MIN);
+        // The filter of the keys is cheapest to build before a load, which makes few searches itself.
+        let least = if self.table == Table::Key { 1 } else { SEARCHES_MIN };
+        let due = self.searches_due.load(Ordering::Relaxed).max(least);
         self.searches.load(Ordering::Relaxed) >= due
     }
 
@@ -90,11 +100,16 @@ impl IdempotencyFilter {
         bytes_max: u64,
         stop: &AtomicBool,
     ) -> Result<bool> {
-        let mut records = 0;
+        let (mut records, mut bytes) = (0, 0);
         for bucket in store::each_bucket(&take_view().0) {
-            records += bucket?.1.counts.idempotency_records;
+            let counts = bucket?.1.counts;
+            (records, bytes) = match self.table {
+                Table::Key => (records + counts.keys, bytes + counts.bytes),
+                _ => (records + counts.idempotency_records, 0),
+            };
         }
-        self.searches_due.store(records / RECORDS_PER_SEARCH, Ordering::Relaxed);
+        let due = records / RECORDS_PER_SEARCH + bytes / BYTES_PER_SEARCH;
+        self.searches_due.store(due, Ordering::Relaxed);
         if !self.is_due() {
             return Ok(false);
         }
@@ -103,7 +118,7 @@ impl IdempotencyFilter {
         if words * 8 > bytes_max {
             return Ok(false);
         }
-        let (bloom, view) = self.install(words, take_view);
+        let (bloom, view) = self.install(words.max(bytes_max / 8 / SPARE_SHARE), take_view);
         let filled = bloom.fill(&view, stop);
         if !matches!(filled, Ok(true)) {
             *self.current.write() = None;
@@ -114,6 +129,7 @@ impl IdempotencyFilter {
     /// Installs an empty filter. Returns it with a view that has all commits that it misses.
     fn install<V>(&self, words: u64, take_view: impl Fn() -> V) -> (Arc<Bloom>, V) {
         let bloom = Arc::new(Bloom {
+            table: self.table,
             words: (0..words).map(|_| AtomicU64::new(0)).collect(),
             records: AtomicU64::new(0),
             since: AtomicU64::new(u64::MAX),
@@ -130,7 +146,7 @@ impl Bloom {
         for bucket in store::each_bucket(view) {
             // The counts are not consulted: a wrong one would hide a record, and a retry would run again.
             let (id, _) = bucket?;
-            let start = keyspace::table_start(id, Table::Idempotency);
+            let start = keyspace::table_start(id, self.table);
             let end = keyspace::prefix_end(&start).unwrap_or_else(|| keyspace::rows_end(id));
             for pair in view.scan(&start, &end, false) {
                 if stop.load(Ordering::Relaxed) {
@@ -153,8 +169,11 @@ impl Bloom {
 
     fn insert(&self, key: &[u8]) {
         let (word, bits) = self.place(key);
-        word.fetch_or(bits, Ordering::AcqRel);
-        self.records.fetch_add(1, Ordering::Relaxed);
+        // An update must not fill the filter.
+        if word.load(Ordering::Acquire) & bits != bits {
+            word.fetch_or(bits, Ordering::AcqRel);
+            self.records.fetch_add(1, Ordering::Relaxed);
+        }
     }
 
     fn contains(&self, key: &[u8]) -> bool {
@@ -172,7 +191,7 @@ mod tests {
     use std::ops::Range;
 
     use bytes::Bytes;
-    use kvdb_core::kv::{BucketId, BucketMeta, Get, Row, Store};
+    use kvdb_core::kv::{BucketId, BucketMeta, Get, Key, Row, Store};
 
     use super::*;
     use crate::storage::batch::Batch;
@@ -189,11 +208,11 @@ mod tests {
     }
 
     fn build(db: &Arc<Db>, bytes_max: u64, stop: &AtomicBool) -> Result<bool> {
-        db.idempotency_filter.build(|| SnapshotView::numbered(db), bytes_max, stop)
+        db.filters[0].build(|| SnapshotView::numbered(db), bytes_max, stop)
     }
 
     fn install(db: &Arc<Db>, words: u64) -> (Arc<Bloom>, (SnapshotView, u64)) {
-        db.idempotency_filter.install(words, || SnapshotView::numbered(db))
+        db.filters[0].install(words, || SnapshotView::numbered(db))
     }
 
     fn key(number: u64) -> Vec<u8> {
@@ -210,7 +229,7 @@ mod tests {
 
     fn excluded(db: &Db, numbers: Range<u64>) -> usize {
         let at = db.row_cache.last_commit();
-        numbers.filter(|number| db.idempotency_filter.excludes(&key(*number), at)).count()
+        numbers.filter(|number| db.filters[0].excludes(&key(*number), at)).count()
     }
 
     #[test]
@@ -218,8 +237,8 @@ mod tests {
         let (db, _dir) = open();
         record(&db, 0..32_000);
         assert_eq!(excluded(&db, 50_000..51_500), 0);
-        assert!(db.idempotency_filter.is_due() && !build(&db, u64::MAX, &GO_ON).unwrap());
-        assert!(!db.idempotency_filter.is_due());
+        assert!(db.filters[0].is_due() && !build(&db, 2 << 20, &GO_ON).unwrap());
+        assert!(!db.filters[0].is_due());
         for (bytes_max, stop, is_built) in
             [(1 << 20, false, false), (2 << 20, true, false), (2 << 20, false, true)]
         {
@@ -227,7 +246,7 @@ mod tests {
             assert_eq!(build(&db, bytes_max, &AtomicBool::new(stop)).unwrap(), is_built);
         }
         assert_eq!(excluded(&db, 0..32_000), 0);
-        assert!(excluded(&db, 50_000..52_000) > 1990 && !db.idempotency_filter.is_due());
+        assert!(excluded(&db, 50_000..52_000) > 1990 && !db.filters[0].is_due());
     }
 
     #[test]
@@ -237,7 +256,7 @@ mod tests {
         assert!(bloom.fill(&view, &GO_ON).unwrap());
         record(&db, 0..6000);
         assert!(excluded(&db, 10_000..20_000) > 9700);
-        record(&db, 6000..6001);
+        record(&db, 6000..6100);
         assert_eq!(excluded(&db, 10_000..20_000), 0);
     }
 
@@ -253,6 +272,37 @@ mod tests {
         assert!(bloom.fill(&view, &GO_ON).unwrap());
         assert_eq!(excluded(&db, 0..2), 1);
         assert!(old.get(&key(0)).unwrap().is_some());
+    }
+
+    #[test]
+    fn keys_are_filtered_while_they_fit_the_cache_and_updates_do_not_fill_their_filter() {
+        let (db, _dir) = open();
+        let key = |number: u64| Row::key(&Key::parse(number.to_string()).unwrap()).encode(BUCKET);
+        let put = |numbers: Range<u64>| {
+            let (mut batch, mut meta) = (Batch::new(Arc::clone(&db)), BucketMeta::default());
+            meta.counts.bytes = 1 << 30;
+            batch.put_meta(BUCKET, meta).unwrap();
+            numbers.for_each(|number| batch.put(key(number), Bytes::new()));
+            batch.commit().unwrap();
+        };
+        let found = |numbers: Range<u64>| {
+            let view = SnapshotView::new(Arc::clone(&db));
+            numbers.filter(|number| view.get(&key(*number)).unwrap().is_some()).count()
+        };
+        put(0..500);
+        assert_eq!(found(0..2000), 500);
+        assert!(db.due_filter().is_none());
+        db.row_cache.is_eager.store(true, Ordering::Relaxed);
+        let filter = db.due_filter().unwrap();
+        let take_view = || SnapshotView::numbered(&db);
+        assert!(!filter.build(take_view, 2 << 20, &GO_ON).unwrap(), "the values are too large");
+        let (bloom, view) = filter.install(1000, take_view);
+        assert!(bloom.fill(&view, &GO_ON).unwrap());
+        (0..20).for_each(|_| put(500..1000));
+        db.row_cache.clear();
+        assert_eq!(found(0..2000), 1000);
+        let at = db.row_cache.last_commit();
+        assert!((1000..2000).filter(|number| filter.excludes(&key(*number), at)).count() > 990);
     }
 
     #[test]
