@@ -228,6 +228,18 @@ def test_a_worker_outlasts_silence_and_full_nodes(each):
     each(check)
 
 
+def test_a_take_keeps_its_key_after_a_redirect_to_a_dead_leader(each):
+    def check(shop):
+        shop.push("good")
+        redirect = {"status": 307, "headers": {"location": REFUSED, "x-kvdb-applied": "no"}}
+        requests = shop.mock([redirect, "lose", "forward"])
+        shop.run(ttl=600).says("run good")
+        first, *retries = (request.get("idempotency-key") for request in requests[:3])
+        assert first and retries == [first, first]
+
+    each(check)
+
+
 def test_a_job_outlasts_its_ttl_even_during_a_stop(each):
     """aws/aws-dotnet-messaging#54, OptimalBits/bull#1521."""
 

@@ -59,14 +59,19 @@ impl Transport {
             && request.idempotency_key.is_none()
             && let Some(keyed) = with_generated_key(request)
         {
-            return self.send_keyed(&keyed, request).await;
+            return self.send_keyed(&keyed, request, false).await;
         }
         self.send(request).await
     }
 
     /// Sends a request with a generated key, or its `plain` form if the key is the obstacle.
-    pub(crate) async fn send_keyed(&self, keyed: &Request, plain: &Request) -> Result<Response> {
-        let mut attempts = Attempts::default();
+    pub(crate) async fn send_keyed(
+        &self,
+        keyed: &Request,
+        plain: &Request,
+        needs_leader: bool,
+    ) -> Result<Response> {
+        let mut attempts = Attempts { needs_leader, ..Attempts::default() };
         let result = self.resend(keyed, Some(plain), &mut attempts).await;
         match self.error_of(keyed, &result) {
             Some(error) if is_due_to_key(&error, &attempts) => self.send(plain).await,
@@ -84,7 +89,7 @@ impl Transport {
     ) -> Result<Response> {
         let (mut retry, mut request) = (Retry::after_wait(self.wait), request.clone());
         let mut unknown: Option<ClientError> = None;
-        let mut untried = plain.filter(|_| self.is_patient);
+        let mut untried = plain.filter(|_| self.is_patient && !attempts.needs_leader);
         let (mut is_first, mut insecure) = (true, 0);
         loop {
             self.await_leases(&retry).await.map_err(|error| unknown.clone().unwrap_or(error))?;
@@ -206,7 +211,7 @@ fn is_verdict(error: &ClientError) -> bool {
 fn is_due_to_key(error: &ClientError, attempts: &Attempts) -> bool {
     match error {
         // A key sends even a read-only script to the leader, whose URL may be internal.
-        ClientError::Unreachable { .. } => attempts.redirects > 0,
+        ClientError::Unreachable { .. } => attempts.redirects > 0 && !attempts.needs_leader,
         ClientError::Refused { applied: Applied::No, .. } => rejects_key(error),
         _ => false,
     }

@@ -28,6 +28,8 @@ pub(super) struct Attempts {
     pub(super) abandoned: Vec<String>,
     /// The number of redirects to a leader.
     pub(super) redirects: usize,
+    /// True if no follower can serve the request, so that an unreachable leader is no reason to drop its key.
+    pub(super) needs_leader: bool,
 }
 
 /// Returns once `node` is silent. One of the `others` must respond, to rule out a slow link at the client. That one is

@@ -120,7 +120,7 @@ impl Queue {
             let mut custody =
                 Custody { queue: self.clone(), trace: Some(Trace::Take(Box::new(keyed.clone()))) };
             let result = loop {
-                let result = transport.send_keyed(&keyed, &plain).await;
+                let result = transport.send_keyed(&keyed, &plain, true).await;
                 match transport.error_of(&keyed, &result) {
                     Some(error) if error.is_outage() && persists(&error) => pause_in_outage().await,
                     error => break error.map_or(result, Err),
