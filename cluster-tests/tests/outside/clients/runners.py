@@ -102,7 +102,10 @@ def start_runner(name, installation, page):
         "chromium": (sys.executable, "chromium.py", tool("chromium"), page),
     }.get(name, (sys.executable, "python.py", name))
     with installation.start(*command, stdin=subprocess.PIPE) as process:
-        yield Runner(name, process)
+        runner = Runner(name, process)
+        # A browser takes seconds to start, which must not count in the time of the first call.
+        assert "error" not in runner.perform({"call": "close", "args": [], "client": {"urls": [page]}, "bucket": "b"})
+        yield runner
 
 
 def rust_driver():
