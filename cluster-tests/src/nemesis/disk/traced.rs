@@ -122,7 +122,7 @@ impl Fault for Traced {
             let Some(mut tracer) = self.tracer.take() else { return Ok(()) };
             tracer.detach().await?;
             // A node notices a failed sync at its next write, which may come after this fault is over.
-            if tracer.met(Injection::Fail.mark()).is_ok() && !applies(testbed, self.id).await {
+            if tracer.met(Injection::Fail.mark()).is_ok() && !works(testbed, self.id).await {
                 node::kill(testbed, &[self.id]).await?;
             }
             node::start(testbed, &[self.id]).await
@@ -130,7 +130,14 @@ impl Fault for Traced {
     }
 }
 
-/// Returns true if a node shows that its log and its state still work, by applying entries that it did not have yet.
+/// Returns true if a node shows that its log and its state still work.
+///
+/// The first advance may be a snapshot, which a node installs before it notices that its log has failed.
+async fn works(testbed: &mut Testbed, id: u64) -> bool {
+    applies(testbed, id).await && applies(testbed, id).await
+}
+
+/// Returns true if a node applies entries that it did not have yet.
 async fn applies(testbed: &mut Testbed, id: u64) -> bool {
     let mut last = None;
     let applied = poll!(EXITS, {
@@ -138,8 +145,8 @@ async fn applies(testbed: &mut Testbed, id: u64) -> bool {
             return Ok(false);
         }
         let status = testbed.cluster.try_status(id).await?;
-        holds(status.applied_index > *last.get_or_insert(status.last_log_index), String::new)
-            .map(|()| true)
+        let known = *last.get_or_insert(status.last_log_index.max(status.applied_index));
+        holds(status.applied_index > known, String::new).map(|()| true)
     });
     applied.unwrap_or(false)
 }
