@@ -16,7 +16,7 @@ use crate::lab::{HARNESS, Isolation};
 use crate::launch::{ADMIN_KEY, Launch};
 use crate::location::Location;
 use crate::process;
-use crate::wait::{self, holds};
+use crate::wait::{self, holds, poll};
 
 /// The options of both clusters.
 pub(super) const FLAGS: [&str; 2] = ["--trusted-proxies", "10.77.0.0/24,127.0.0.0/8"];
@@ -103,6 +103,10 @@ impl Moves {
 
 impl Mover {
     async fn run(mut self) -> Self {
+        // The first move is never killed, because the faults may leave too little time with a quorum for any other.
+        if let Some(bucket) = self.buckets.first() {
+            _ = poll!(PATIENCE, self.command(bucket, true, "--forward", PATIENCE).await);
+        }
         while self.home.has_changed().is_ok() {
             let Some(bucket) = self.rng.choice(&self.buckets).cloned() else { break };
             let is_outward = self.rng.bool();
