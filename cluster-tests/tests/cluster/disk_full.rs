@@ -19,6 +19,8 @@ use cluster_tests::location::Location;
 use cluster_tests::scenario::Scenario;
 use cluster_tests::tools::{sized, skip};
 use cluster_tests::wait::{self, holds};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpSocket;
 use tokio::sync::{Mutex, RwLock};
 use tokio::task::JoinSet;
 
@@ -59,7 +61,7 @@ async fn cluster_of(
         return None;
     }
     let (mut places, mut disks) = (Vec::new(), BTreeMap::new());
-    for id in 1..=3 {
+    for id in 1..=launch.nodes {
         let site = scenario.dir().join(format!("site-{id}"));
         std::fs::create_dir(&site).unwrap();
         let disk = match Disk::of(&site, mib * MIB) {
@@ -411,6 +413,35 @@ async fn until_disk_wait(cluster: &Cluster, id: u64, expected: bool) {
     .await;
 }
 
+fn put(cluster: &Cluster, path: &str, serial: u64) -> Call {
+    cluster.http.put(cluster.at(1, path), value(serial))
+}
+
+/// Fills the disks with the bucket `large`, so that the bucket `small` takes no write. Returns the number of values.
+async fn fill(cluster: &Cluster) -> u64 {
+    for bucket in ["large", "small"] {
+        cluster.create_bucket(1, bucket, "secret_key=owner").await;
+    }
+    let (mut serial, mut written) = (0, Instant::now());
+    while written.elapsed() < QUIET {
+        let reply = put(cluster, &format!("/large/{serial}"), serial).send().await;
+        if reply.is_ok_and(|reply| reply.status == 200) {
+            (serial, written) = (serial + 1, Instant::now());
+        }
+        tokio::time::sleep(WRITE_PAUSE / 5).await;
+    }
+    put(cluster, "/small/k", 0).expect(507).await;
+    serial
+}
+
+async fn until_writable(cluster: &Cluster) {
+    wait::until("a write", PATIENCE, async || {
+        let reply = put(cluster, "/small/k", 0).send().await.map_err(|failure| failure.reason)?;
+        holds(reply.status == 200, || reply.to_string())
+    })
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_cluster_accepts_writes_again_after_a_bucket_has_moved_away_ci() {
     let scenario = Scenario::begin_on_disk("disk-move");
@@ -418,28 +449,41 @@ async fn a_full_cluster_accepts_writes_again_after_a_bucket_has_moved_away_ci() 
     let old = crate::moves::Side::of(cluster).await;
     let new =
         crate::moves::Side::of(Cluster::launch(&Launch::of(1), scenario.dir().join("new"))).await;
-    for bucket in ["large", "small"] {
-        old.cluster.create_bucket(1, bucket, "").await;
-    }
-    let put = |path: &str, serial| old.cluster.http.put(old.cluster.at(1, path), value(serial));
-    let (mut serial, mut written) = (0, Instant::now());
-    while written.elapsed() < QUIET {
-        let status =
-            put(&format!("/large/{serial}"), serial).send().await.map(|reply| reply.status);
-        if matches!(status, Ok(200)) {
-            (serial, written) = (serial + 1, Instant::now());
-        }
-        tokio::time::sleep(WRITE_PAUSE / 5).await;
-    }
-    put("/small/k", 0).expect(507).await;
+    let serial = fill(&old.cluster).await;
     for action in ["", " --finish"] {
         old.ok(&format!("bucket move large --yes --to {}{action}", new.cluster.url(1)));
     }
-    wait::until("a write", PATIENCE, async || {
-        let reply = put("/small/k", 0).send().await.map_err(|failure| failure.reason)?;
-        holds(reply.status == 200, || reply.to_string())
-    })
-    .await;
+    until_writable(&old.cluster).await;
     let last = new.cluster.http.get(new.cluster.at(1, &format!("/large/{}", serial - 1)));
     assert_eq!(last.expect(200).await.text(), value(serial - 1));
+}
+
+/// A compaction copies the deleted rows that a reader can still see, so a stalled export makes it run out of space.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writes_come_back_after_a_compaction_ran_out_of_space_ci() {
+    let scenario = Scenario::begin_on_disk("disk-compaction");
+    let launch = Launch::of(1).flag("--write-buffer-bytes", reserve(96) / 8);
+    let Some((cluster, disks)) = cluster_of(launch, &scenario, 96).await else { return };
+    fill(&cluster).await;
+    let socket = TcpSocket::new_v4().unwrap();
+    // A buffer that grows could take the whole export.
+    socket.set_recv_buffer_size(4096).unwrap();
+    let address = cluster.url(1).trim_start_matches("http://").parse().unwrap();
+    let mut export = socket.connect(address).await.unwrap();
+    let request = b"GET /large/?export HTTP/1.0\r\nauthorization: Bearer owner\r\n\r\n";
+    export.write_all(request).await.unwrap();
+    let mut status = [0; 12];
+    export.read_exact(&mut status).await.unwrap();
+    assert_eq!(&status, b"HTTP/1.0 200");
+
+    cluster.http.call("DELETE", cluster.at(1, "/large/")).bearer("owner").expect(200).await;
+    let log = disks[&1].path().join("data/state/db-1/LOG");
+    wait::until("RocksDB to reject a compaction", PATIENCE, async || {
+        let log = std::fs::read_to_string(&log).map_err(|error| error.to_string())?;
+        holds(log.contains("Compaction too large"), || cluster.log_tail(1))
+    })
+    .await;
+    drop(export);
+    until_writable(&cluster).await;
+    cluster.until_logged(1, "the space of deleted rows is not free yet").await;
 }

@@ -65,6 +65,8 @@ const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 const REMEMBERED: Duration = Duration::from_secs(3);
 /// A compaction of all files is followed by a pause of this many times its duration.
 const COMPACT_PAUSE: u32 = 3;
+/// Minimum pause after a failed one. RocksDB takes up to five seconds to recover, and each failure fills the disk for a moment.
+const COMPACT_RETRY: Duration = Duration::from_secs(10);
 
 /// The disk of the node's data, as it was at the last look.
 pub(super) struct Disk {
@@ -361,10 +363,13 @@ impl Group {
         if !self.disk_is_full() || applied == *compacted {
             return Next::Interval;
         }
-        *compacted = applied;
         let (state, begun) = (self.0.state.clone(), Instant::now());
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || state.compact()).await {
-            tracing::warn!(target: LOG, %error, "the space of deleted rows is not free yet");
+        match tokio::task::spawn_blocking(move || state.compact()).await {
+            Ok(Err(error)) => {
+                tracing::warn!(target: LOG, %error, "the space of deleted rows is not free yet");
+                return Next::NotBefore(COMPACT_RETRY.max(begun.elapsed() * COMPACT_PAUSE));
+            }
+            _ => *compacted = applied,
         }
         Next::NotBefore(begun.elapsed() * COMPACT_PAUSE)
     }

@@ -10,7 +10,7 @@ use kvdb_core::error::{Error, MAKE_SPACE, Result};
 use kvdb_core::kv::Table;
 use parking_lot::Mutex;
 use rocksdb::perf::{PerfStatsLevel, set_perf_stats};
-use rocksdb::properties::{ACTUAL_DELAYED_WRITE_RATE, IS_WRITE_STOPPED};
+use rocksdb::properties::{ACTUAL_DELAYED_WRITE_RATE, BACKGROUND_ERRORS, IS_WRITE_STOPPED};
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, CompactOptions, DBCompressionType, ErrorKind,
     LruCacheOptions, Options, WriteBatch, WriteBufferManager, WriteOptions,
@@ -327,13 +327,16 @@ impl Db {
     pub(super) fn reclaim(&self) -> bool {
         let range = self.removed.lock().pop_if(|_| self.check_running().is_ok());
         let Some((start, end)) = range else { return false };
-        if !self.is_worth_rewriting(&start, &end) {
-            return true;
+        if self.is_worth_rewriting(&start, &end) {
+            self.compact_range(Some(&start), Some(&end));
         }
+        true
+    }
+
+    fn compact_range(&self, first: Option<&[u8]>, last: Option<&[u8]>) {
         let mut options = CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
-        self.rocks().compact_range_opt(Some(start), Some(end), &options);
-        true
+        self.rocks().compact_range_opt(first, last, &options);
     }
 
     /// Returns true if a deleted range has a good part of the files that contain it. Where small buckets come and go, the disk
@@ -349,13 +352,24 @@ impl Db {
         deleted > 0 && deleted * RECLAIM_SHARE >= files.map(|file| file.size as u64).sum()
     }
 
-    /// Writes out all changes and removes deleted rows from the files.
+    /// Writes out all changes and removes deleted rows from the files. If that runs out of space, a later call may succeed.
     pub(super) fn compact(&self) -> Result<()> {
+        // A manual compaction returns no error.
+        let errors = || self.rocks().property_int_value(BACKGROUND_ERRORS).map_err(storage_error);
         self.flush()?;
-        let mut options = CompactOptions::default();
-        options.set_exclusive_manual_compaction(false);
-        self.rocks().compact_range_opt(None::<&[u8]>, None::<&[u8]>, &options);
-        Ok(())
+        let errors_before = errors()?;
+        self.compact_range(None, None);
+        if errors()? == errors_before {
+            return Ok(());
+        }
+        // RocksDB now rejects large compactions, even those that would write nothing, until the input of the last one that it
+        // started fits the disk. So this starts a tiny one, for the empty key, which no row has.
+        self.flush()?;
+        let mut options = WriteOptions::default();
+        options.disable_wal(true);
+        self.rocks().delete_opt([], &options).map_err(storage_error)?;
+        self.compact_range(Some(&[]), Some(&[]));
+        Err(Error::DiskFull(MAKE_SPACE))
     }
 
     /// Removes the directory once nobody uses the database any more.
