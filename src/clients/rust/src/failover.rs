@@ -20,7 +20,7 @@ const RETENTION: u64 = 120;
 impl Transport {
     /// Like [`Transport::call`], for a write that accepts an idempotency key.
     pub async fn call_write(&self, request: Request) -> Result<Response> {
-        let answer = self.send_write(&request).await?;
+        let answer = self.send_with_key(&request, true).await?;
         self.check(&request, &answer).map(|()| answer)
     }
 
@@ -55,11 +55,15 @@ impl Transport {
 
     /// Like [`Transport::send`], but generates an idempotency key if the request may be resent.
     pub async fn send_write(&self, request: &Request) -> Result<Response> {
+        self.send_with_key(request, false).await
+    }
+
+    async fn send_with_key(&self, request: &Request, needs_leader: bool) -> Result<Response> {
         if self.may_resend()
             && request.idempotency_key.is_none()
             && let Some(keyed) = with_generated_key(request)
         {
-            return self.send_keyed(&keyed, request, false).await;
+            return self.send_keyed(&keyed, request, needs_leader).await;
         }
         self.send(request).await
     }
