@@ -79,6 +79,7 @@ impl Moves {
     }
 
     /// Brings all buckets home, where the checkers read them. A history without a completed move has tested nothing.
+    /// The first move may end before any fault, so the count does not prove that one met a fault.
     pub(super) async fn finish(self, cluster: &Cluster) -> Verdict {
         self.set_nodes(cluster);
         drop(self.home);
@@ -103,7 +104,7 @@ impl Moves {
 
 impl Mover {
     async fn run(mut self) -> Self {
-        // The first move is never killed, because the faults may leave too little time with a quorum for any other.
+        // The first move gets ample time, because the faults may leave too little with a quorum for any other.
         if let Some(bucket) = self.buckets.first() {
             _ = poll!(PATIENCE, self.command(bucket, true, "--forward", PATIENCE).await);
         }
