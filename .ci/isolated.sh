@@ -10,7 +10,7 @@ for name in $(compgen -e); do
     case "$name" in
         # Settings of the tests themselves. KVDB_DISK_RESERVE_BYTES is an option of a node, so it is not here.
         KVDB_BIN | KVDB_CACHE | KVDB_TOOLS | KVDB_RELEASES | KVDB_RELEASED | KVDB_RELEASED_FAST) ;;
-        KVDB_SKIPS | KVDB_NO_SKIPS | KVDB_DISK_MIB | KVDB_DISK_ROUNDS | KVDB_TEST_*) ;;
+        KVDB_SKIPS | KVDB_NO_SKIPS | KVDB_DISK_MIB | KVDB_DISK_ROUNDS | KVDB_FUZZ_CASES | KVDB_MUTANT | KVDB_TEST_*) ;;
         KVDB_* | AWS_* | HTTP_PROXY | HTTPS_PROXY | ALL_PROXY | NO_PROXY) unset "$name" ;;
     esac
 done

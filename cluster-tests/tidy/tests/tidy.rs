@@ -462,3 +462,15 @@ fn names_path(line: &str, path: &str) -> bool {
         before.is_none_or(|c| !(c.is_alphanumeric() || "._-}/)".contains(c)))
     })
 }
+
+/// A setting that is dropped on the way lets a target pass without doing what it reports.
+#[test]
+fn the_settings_of_the_targets_reach_the_tests() {
+    let script = r"names=$(grep -ohE '\bKVDB_[A-Z_]+=' Makefile .ci/make/*.mk .ci/fuzz.sh | sort -u)
+        echo $names; env $names KVDB_URL= .ci/isolated.sh env | grep -x 'KVDB_[A-Z_]*=' | sort | xargs";
+    let mut shell = Command::new("sh");
+    let output = shell.args(["-c", script]).current_dir(checkout()).output().unwrap();
+    let output = String::from_utf8(output.stdout).unwrap();
+    let (set, kept) = output.trim().split_once('\n').unwrap();
+    assert_eq!(kept, set);
+}
