@@ -42,7 +42,7 @@ impl Overload {
         let mut own =
             Overload { http: cluster.http.clone(), url, turns: 100_000, bucket, capacity: 0.0 };
         for _ in 0..2 {
-            own.turns = (own.turns as f64 * own.burst(40).await * CALL_TIME.as_secs_f64()) as u64;
+            own.turns = (own.turns as f64 * own.trial().await * CALL_TIME.as_secs_f64()) as u64;
         }
         Overload { capacity: own.burst(80).await, ..own }
     }
@@ -51,6 +51,16 @@ impl Overload {
         self.http
             .post(format!("{}scripts/slow?turns={}&id={id}", self.url, self.turns), "")
             .follow()
+    }
+
+    /// Returns the rate at which calls succeed. On a busy machine, the first guess makes them so slow that some are rejected.
+    async fn trial(&self) -> f64 {
+        let began = Instant::now();
+        let calls = (0..40).map(|_| self.call("patient").timeout(20 * TIMEOUT).outcome());
+        let outcomes = calls.collect::<JoinSet<_>>().join_all().await;
+        let done = outcomes.iter().filter(|outcome| matches!(outcome, Outcome::Done(_))).count();
+        assert!(done > 0, "no call of {} succeeded", self.bucket);
+        done as f64 / began.elapsed().as_secs_f64()
     }
 
     /// Sends patient calls all at once, each of which must succeed. Returns their rate.
