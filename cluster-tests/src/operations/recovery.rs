@@ -106,6 +106,9 @@ impl World {
         }
         self.cluster.agree().await;
         self.put_back(&copies);
+        // While both followers are down, even a probe that ignores commits fails, which would pass the check below.
+        let started = wait::try_until(TIMEOUT, async || self.cluster.try_status(old).await);
+        started.await.map_err(|why| Invariant::Recovers.broken(why))?;
         self.cluster.kill(other);
         let write = self
             .cluster
