@@ -298,9 +298,13 @@ impl Db {
         self.rocks().flush().map_err(storage_error)
     }
 
-    /// Ends compactions, also those that wait for space. There are none from then on.
-    pub(super) fn end_compactions(&self) {
+    /// Writes all changes to disk, and ends compactions, also those that wait for space. There are none from then on.
+    pub(super) fn close(&self) -> Result<()> {
+        // Otherwise a flush waits for a compaction while level 0 has many files. A failure here only delays the flush.
+        let _ = self.rocks().set_options(&[("disable_auto_compactions", "true")]);
+        let flushed = self.flush();
         self.rocks().cancel_all_background_work(true);
+        flushed
     }
 
     /// Returns true if RocksDB makes writers wait.

@@ -150,9 +150,7 @@ impl State {
 
     /// Writes all changes to disk and ends all work on the files: this node stops.
     pub fn close(&self) -> Result<()> {
-        let flushed = self.flush();
-        self.db().end_compactions();
-        flushed
+        self.db().close()
     }
 
     /// Makes compactions write about `bytes` at a time, or as many as usual. While they are limited, writes wait if the next
@@ -302,6 +300,24 @@ mod tests {
 
     fn pair(key: &str, value: &str) -> (String, String) {
         (key.to_owned(), value.to_owned())
+    }
+
+    #[test]
+    fn closing_saves_all_rows_without_waiting_for_a_compaction() {
+        let root = tempfile::tempdir().unwrap();
+        let data = DataDir::open(root.path()).unwrap();
+        let state = State::open(&data, Tuning::default()).unwrap();
+        put(&state, "k", "1");
+        // With these limits, level 0 never has room for another file, as while a compaction runs on a slow disk.
+        let limits =
+            [("level0_file_num_compaction_trigger", "0"), ("level0_slowdown_writes_trigger", "1")];
+        state.db().rocks().set_options(&limits).unwrap();
+        let (sender, closed) = std::sync::mpsc::channel();
+        let closer = std::thread::spawn(move || sender.send(state.close()).unwrap());
+        closed.recv_timeout(std::time::Duration::from_secs(30)).unwrap().unwrap();
+        closer.join().unwrap();
+        let state = State::open(&data, Tuning::default()).unwrap();
+        assert_eq!(all(&state.view()), [pair("k", "1")]);
     }
 
     #[test]
