@@ -14,7 +14,7 @@ use cluster_tests::connections::Connections;
 use cluster_tests::counter::Counter;
 use cluster_tests::http::{Call, Outcome};
 use cluster_tests::lab::Disk;
-use cluster_tests::launch::Launch;
+use cluster_tests::launch::{ADMIN_KEY, Launch};
 use cluster_tests::location::Location;
 use cluster_tests::scenario::Scenario;
 use cluster_tests::tools::{sized, skip};
@@ -418,9 +418,9 @@ fn put(cluster: &Cluster, path: &str, serial: u64) -> Call {
 }
 
 /// Fills the disks with the bucket `large`, so that the bucket `small` takes no write. Returns the number of values.
-async fn fill(cluster: &Cluster) -> u64 {
+async fn fill(cluster: &Cluster, secret_key: &str) -> u64 {
     for bucket in ["large", "small"] {
-        cluster.create_bucket(1, bucket, "secret_key=owner").await;
+        cluster.create_bucket(1, bucket, &format!("secret_key={secret_key}")).await;
     }
     let (mut serial, mut written) = (0, Instant::now());
     while written.elapsed() < QUIET {
@@ -449,7 +449,7 @@ async fn a_full_cluster_accepts_writes_again_after_a_bucket_has_moved_away_ci() 
     let old = crate::moves::Side::of(cluster).await;
     let new =
         crate::moves::Side::of(Cluster::launch(&Launch::of(1), scenario.dir().join("new"))).await;
-    let serial = fill(&old.cluster).await;
+    let serial = fill(&old.cluster, "owner").await;
     for action in ["", " --finish"] {
         old.ok(&format!("bucket move large --yes --to {}{action}", new.cluster.url(1)));
     }
@@ -464,19 +464,21 @@ async fn writes_come_back_after_a_compaction_ran_out_of_space_ci() {
     let scenario = Scenario::begin_on_disk("disk-compaction");
     let launch = Launch::of(1).flag("--write-buffer-bytes", reserve(96) / 8);
     let Some((cluster, disks)) = cluster_of(launch, &scenario, 96).await else { return };
-    fill(&cluster).await;
+    // Deleting the bucket revokes any other key, which would end an export that has not stalled yet.
+    fill(&cluster, ADMIN_KEY).await;
     let socket = TcpSocket::new_v4().unwrap();
     // A buffer that grows could take the whole export.
     socket.set_recv_buffer_size(4096).unwrap();
     let address = cluster.url(1).trim_start_matches("http://").parse().unwrap();
     let mut export = socket.connect(address).await.unwrap();
-    let request = b"GET /large/?export HTTP/1.0\r\nauthorization: Bearer owner\r\n\r\n";
-    export.write_all(request).await.unwrap();
+    let request =
+        format!("GET /large/?export HTTP/1.0\r\nauthorization: Bearer {ADMIN_KEY}\r\n\r\n");
+    export.write_all(request.as_bytes()).await.unwrap();
     let mut status = [0; 12];
     export.read_exact(&mut status).await.unwrap();
     assert_eq!(&status, b"HTTP/1.0 200");
 
-    cluster.http.call("DELETE", cluster.at(1, "/large/")).bearer("owner").expect(200).await;
+    cluster.http.call("DELETE", cluster.at(1, "/large/")).bearer(ADMIN_KEY).expect(200).await;
     let log = disks[&1].path().join("data/state/db-1/LOG");
     wait::until("RocksDB to reject a compaction", PATIENCE, async || {
         let log = std::fs::read_to_string(&log).map_err(|error| error.to_string())?;
