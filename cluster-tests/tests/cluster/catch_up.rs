@@ -30,6 +30,8 @@ impl Absence {
         cluster.create_bucket(leader, "b", "").await;
         cluster.kill(follower);
         let absence = Absence { cluster, leader, follower };
+        // RocksDB rewrites its oldest file once, at a time that the test cannot choose, so that file gets no values.
+        absence.add_table(0, 0).await;
         for table in 0..tables {
             absence.add_table(table, TABLE_MIB).await;
         }
@@ -135,7 +137,7 @@ async fn a_leader_without_space_for_the_log_warns_solo_heavy() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transfer_sends_only_the_files_that_the_receiver_lacks_heavy() {
-    // RocksDB would merge eight into one.
+    // The leader gets two more files, and RocksDB would merge eight into one.
     const TABLES: u64 = 5;
     let scenario = Scenario::begin("catch-up-resumed");
     let mut absence = Absence::begin(&scenario, Launch::of(3), TABLES).await;
