@@ -156,7 +156,7 @@ async fn exports_of_every_format_import_whole_heavy() {
             scenario.phase(&file.display().to_string());
             let bucket = format!("copy-{}-{number}", release.name.replace('.', "-"));
             let (then, mut now) = if file.ends_with("export.jsonl") {
-                import_and_export(&cluster, &bucket, file, &["--signing-key", "g"])
+                import_and_export(&cluster, &bucket, file)
             } else {
                 import_and_export_app(&cluster, &bucket, file)
             };
@@ -202,7 +202,7 @@ async fn imported_buckets_work_as_in_their_release_heavy() {
 
 /// Like [`import_and_export`], without the fields that differ between an app and its copy.
 fn import_and_export_app(cluster: &Cluster, bucket: &str, file: &Path) -> (Vec<Value>, Vec<Value>) {
-    let (mut then, mut now) = import_and_export(cluster, bucket, file, &[]);
+    let (mut then, mut now) = import_and_export(cluster, bucket, file);
     // An export has the names of secrets, but no values to import. A push has its own time and version.
     for line in then.iter_mut().chain(&mut now) {
         for (part, field) in [("policy", "secrets"), ("app", "time"), ("app", "version")] {
@@ -213,14 +213,12 @@ fn import_and_export_app(cluster: &Cluster, bucket: &str, file: &Path) -> (Vec<V
 }
 
 /// Returns the lines of an export, and of the export of the bucket into which it is imported.
-fn import_and_export(
-    cluster: &Cluster,
-    bucket: &str,
-    file: &Path,
-    options: &[&str],
-) -> (Vec<Value>, Vec<Value>) {
+fn import_and_export(cluster: &Cluster, bucket: &str, file: &Path) -> (Vec<Value>, Vec<Value>) {
     let import = ["bucket", "import", bucket, file.to_str().unwrap()];
     let keys = ["--secret-key", "s", "--write-key", "w", "--read-key", "r"];
+    // The policy lists the kinds of keys that the bucket has, so the copy needs the same ones.
+    let signs = read(file).lines().nth(1).is_some_and(|policy| policy.contains("\"signing_key\""));
+    let options: &[&str] = if signs { &["--signing-key", "g"] } else { &[] };
     let imported = cluster.cli(1, &[&import, &keys[..], options].concat());
     assert!(imported.success, "{imported:?}");
     // The header, the digest and the version numbers of scripts belong to one bucket.

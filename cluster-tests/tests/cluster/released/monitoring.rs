@@ -39,6 +39,8 @@ const CAUSED: [&str; 15] = [
 
 /// Logs a line that looks as it does in the source.
 const SCRIPT: &str = "kvdb.log('{line}')";
+/// Fails after it has taken a job.
+const FAILING: &str = "require('@kvdb/queue').take('bad') kvdb.abort(502)";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn log_lines_and_metrics_keep_their_names() {
@@ -95,7 +97,7 @@ fn log_lines(file: &str) -> impl Iterator<Item = (&str, &str)> {
     file.lines().filter_map(|line| line.split_once(": "))
 }
 
-/// Makes the nodes redirect, forward, run a slow script, hold a due job, and refuse connections.
+/// Makes the nodes redirect, forward, run a slow script, hold a due job and a failing one, and refuse connections.
 async fn cause_requests(cluster: &mut Cluster, leader: u64) {
     let follower = cluster.others(leader).into_iter().next().expect("there are three nodes");
     cluster.create_bucket(leader, "b", "").await;
@@ -103,6 +105,9 @@ async fn cause_requests(cluster: &mut Cluster, leader: u64) {
     cluster.http.get(cluster.at(follower, "/b/scripts/slow")).follow().expect(200).await;
     cluster.http.put(cluster.at(follower, "/b/k"), "v").expect(200).await;
     cluster.http.post(cluster.at(leader, "/-/buckets/b/queues/q/push"), "job").expect(200).await;
+    cluster.put_script(leader, "b", "failing", FAILING).await;
+    cluster.http.post(cluster.at(leader, "/-/buckets/b/queues/bad/push"), "job").expect(200).await;
+    cluster.http.post(cluster.at(leader, "/b/scripts/failing"), "").expect(502).await;
 
     let pid = cluster.process(follower).pid().to_string();
     let limit = format!("--nofile={FILES}");
