@@ -8,8 +8,9 @@ def sell(bucket: kvdb.Bucket, order_id: str, buyer: str, seats: list[int]) -> bo
     try:
         bucket.run("sell", {"buyer": buyer, "seats": seats}, idempotency_key=order_id, check=True)
     except kvdb.KvdbError as error:
+        # `http_error` is the script's own response, and it uses 409 only for a seat that is taken.
         # Seats are never freed, so this is final even if a failover has left `error.applied` unknown.
-        if error.status == 409:
+        if error.code == "http_error" and error.status == 409:
             return False
         raise
     return True

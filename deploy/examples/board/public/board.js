@@ -13,6 +13,16 @@ function find(selector, parent = document) {
 }
 
 /**
+ * Scripts can choose any status, so KVdb's headers decide. A proxy's error does not have them.
+ * @param {Response} response
+ */
+function shouldRetry({ status, headers }) {
+  const applied = headers.get("X-Kvdb-Applied");
+  if (applied === "yes" || status < 502) return false;
+  return applied !== "no" || headers.has("Retry-After");
+}
+
+/**
  * Sends a request, and retries it during a failover. The idempotency key keeps a write from being applied twice.
  * @param {string} method @param {string} path @param {FormData} [form] @returns {Promise<Response>}
  */
@@ -21,7 +31,7 @@ async function request(method, path, form) {
   const headers = { "Idempotency-Key": crypto.randomUUID(), "X-Kvdb-Idempotency-Ttl": "600" };
   for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
     const response = await fetch(`api/${path}`, { method, headers, body }).catch(() => undefined);
-    if (response && response.status < 502) return response;
+    if (response && !shouldRetry(response)) return response;
     await new Promise((resume) => setTimeout(resume, RETRY_MS));
   }
   return Response.json({ error: "The server does not respond. Reload the page." }, { status: 503 });
