@@ -14,13 +14,13 @@ const SIZE_UNITS: [&str; 2] = ["KiB", "MiB"];
 
 /// The rows with which the page opens. Each is described without reference to another row.
 const HEADLINE: [(&str, &str, &str); 9] = [
-    ("tpcc-postgres", "Orders and payments, derived from TPC-C", "PostgreSQL"),
-    ("transfer-valkey", "Bank transfer by a script", "Valkey"),
+    ("tpcc-postgres", "Orders and payments, derived from TPC-C, two warehouses", "PostgreSQL"),
+    ("transfer-valkey", "Bank transfer by a script, 10,000 accounts", "Valkey"),
     ("put-grpc", "Write of 256 bytes", "etcd"),
     ("get-leader", "Linearizable read", "etcd"),
     ("outage", "Pause in writes when the leader is killed", "etcd"),
     ("record-valkey", "Update of a 1 KB JSON record, pipelined", "Valkey"),
-    ("stream-valkey", "Bank transfer, pipelined", "Valkey"),
+    ("stream-valkey", "Bank transfer, pipelined, 100,000 accounts", "Valkey"),
     ("put-p50", "Median latency of a write, one client", "etcd"),
     ("memory", "Memory with a million keys and a 64 MiB cache", "etcd"),
 ];
@@ -52,10 +52,14 @@ const APPS: [(&str, &str, &str); 4] = [
     ("cache-miss", "One article on a cached route, if requests never repeat", "Uncached"),
 ];
 
-/// The rows about more data than the cache holds.
-const LARGE: [(&str, &str, &str); 2] = [
-    ("five-million", "Write of 256 bytes to one of 5 million keys", "50,000 keys"),
-    ("five-million-get", "Read of one of 5 million keys", "50,000 keys"),
+/// The rows with 5 million keys, with a cache that holds them and with one that does not.
+const LARGE: [(&str, &str, &str); 6] = [
+    ("five-million", "Write of 256 bytes, default cache", "50,000 keys"),
+    ("five-million-get", "Read, default cache", "50,000 keys"),
+    ("five-million-script", "Script that swaps two values, default cache", "50,000 keys"),
+    ("delayed-put", "Write of 256 bytes, small cache and slow disk", "50,000 keys"),
+    ("delayed-get", "Read, small cache and slow disk", "50,000 keys"),
+    ("delayed-script", "Script that swaps two values, small cache and slow disk", "50,000 keys"),
 ];
 
 /// The rows with a delay between the nodes.
@@ -149,7 +153,7 @@ fn table(rows: &[RowResult]) -> String {
     };
     let lines: String = rows.iter().map(line).collect();
     format!(
-        "| Row | Workload | KVdb | Compared with | Its result | Ratio | Interval | Target |\n|---|---|---|---|---|---|---|---|\n{lines}"
+        "| Row | Workload | KVdb | Compared with | Its result | Ratio | Range | Target |\n|---|---|---|---|---|---|---|---|\n{lines}"
     )
 }
 
