@@ -6,6 +6,7 @@ usage: deploy/package/book.py DIRECTORY    replaces an earlier book in that dire
 The book must work without the repository, so each file or folder that the manual links to becomes a page too.
 """
 
+import json
 import os
 import re
 import shutil
@@ -19,6 +20,10 @@ DOCS = ROOT / "docs"
 CONTENTS = DOCS / "README.md"
 # The group is the path of a relative link. The first two alternatives skip code, which can look like a link.
 LINK = re.compile(r"^```.*?^```|`[^`]*`|(?<=\]\()([^#:)\s]+)(?=[#)])", re.MULTILINE | re.DOTALL)
+# Factors for the search scores of the pages whose paths begin like this. Other pages have 1.
+SEARCH_WEIGHTS = {"guides/": 2.0, "internals/": 0.5, "earlier-releases": 0.5}
+# A further factor for the first section of a guide, whose heading is the guide's title.
+GUIDE_TITLE_WEIGHT = 2.0
 
 
 def place(source: Path) -> Path:
@@ -84,6 +89,31 @@ def summary(pages: list[Path]) -> str:
     return "\n".join(lines)
 
 
+def rank_guides_first(book: Path) -> None:
+    """Weights the search index by the kind of page.
+
+    mdBook favors short headings on any page, so `Backups` among the data formats would outrank the guide to backups.
+    """
+    [file] = book.glob("searchindex*.js")
+    index = file.read_text()
+    urls = re.search(r'"doc_urls":(\[.*?\])', index)
+    pages = [url.partition("#")[0] for url in json.loads(urls[1])] if urls else []
+
+    def weigh(entry: re.Match[str]) -> str:
+        section = int(entry[1])
+        page = pages[section]
+        weight = next((factor for start, factor in SEARCH_WEIGHTS.items() if page.startswith(start)), 1.0)
+        if page.startswith("guides/") and pages[section - 1] != page:
+            weight *= GUIDE_TITLE_WEIGHT
+        return f'"{section}":{{"tf":{float(entry[2]) * weight:.3f}}}'
+
+    # Each entry has the number of a section and a word's frequency in it. Scores are proportional to that frequency.
+    entries = re.compile(r'"(\d+)":\{"tf":([\d.]+)\}')
+    if not (pages and entries.search(index)):
+        sys.exit("book: this version of mdBook has another format of search index: adapt `rank_guides_first`")
+    file.write_text(entries.sub(weigh, index))
+
+
 def build(out: Path) -> None:
     if not shutil.which("mdbook"):
         sys.exit("book: mdbook is missing: use `make book` or `make package`, which install it")
@@ -102,6 +132,7 @@ def build(out: Path) -> None:
             file.write_text(add_short_names(relink(page, pages)) if page.suffix == ".md" else listing(page))
         (sources / "SUMMARY.md").write_text(summary(pages))
         subprocess.run(["mdbook", "build", "-d", out, work], check=True, env={**os.environ, "MDBOOK_LOG": "warn"})
+    rank_guides_first(out)
     print(out / "index.html")
 
 

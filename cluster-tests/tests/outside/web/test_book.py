@@ -16,6 +16,39 @@ PARSE = """([html, url]) => {
     const all = (name) => [...page.querySelectorAll(`[${name}]`)].map((element) => element.getAttribute(name));
     return {ids: all("id"), links: [...all("href"), ...all("src")].map((link) => new URL(link, url).href)};
 }"""
+# Each guide, and the searches whose first result must be in it.
+TASKS = {
+    "access-control": ["access control"],
+    "backup": ["backup", "backups", "back up", "encrypt backup"],
+    "connect": ["python", "javascript"],
+    "console": ["console"],
+    "coordination": ["lock", "queue", "rate limit", "elect leader"],
+    "deploy": ["deploy cluster"],
+    "files": ["upload file"],
+    "growing": ["move bucket"],
+    "indexes": ["index", "indexes", "migrate", "leaderboard"],
+    "install": ["install", "docker"],
+    "jobs": ["cron"],
+    "live": ["live query"],
+    "load": ["import", "export", "csv"],
+    "load-testing": ["load test"],
+    "membership": ["add node", "replace node"],
+    "monitoring": ["monitoring", "alerts", "health check"],
+    "proxy": ["proxy", "nginx"],
+    "recovery": ["recovery", "corruption", "quorum loss"],
+    "regions": ["regions"],
+    "restore": ["restore"],
+    "retries": ["retry", "idempotency"],
+    "security": ["security", "erase"],
+    "sign-in": ["openid"],
+    "sizing": ["sizing", "memory", "disk full"],
+    "team": ["rotate access key"],
+    "tenants": ["tenant"],
+    "tls": ["TLS", "certificate"],
+    "triggers": ["trigger"],
+    "troubleshooting": ["troubleshooting"],
+    "upgrade": ["upgrade", "downgrade"],
+}
 
 
 @pytest.fixture(scope="module")
@@ -25,6 +58,21 @@ def book(tmp_path_factory):
     folder = tmp_path_factory.mktemp("book")
     subprocess.run([ROOT / "deploy/package/book.py", folder], check=True)
     return folder
+
+
+@pytest.fixture
+def search(book, page):
+    """Returns a function that gives the links that a search finds, best first."""
+    page.goto((book / "index.html").as_uri())
+    page.locator("#mdbook-search-toggle").click()
+
+    def search(query):
+        page.locator("#mdbook-searchbar").fill(query)
+        page.keyboard.press("End")
+        expect(page.locator("#mdbook-searchresults-header")).to_contain_text(f"'{query}'")
+        return page.eval_on_selector_all("#mdbook-searchresults a", "all => all.map((a) => a.pathname + a.hash)")
+
+    return search
 
 
 def test_no_link_is_broken(book, page):
@@ -43,18 +91,23 @@ def test_no_link_is_broken(book, page):
     assert [(file, link) for file, link in links if is_broken(urlsplit(link))] == []
 
 
-def test_a_search_finds_the_definition_of_each_function(book, page):
+def test_a_search_finds_the_definition_of_each_function(search):
     # docs.rs checks that each function has such a heading.
     names = re.findall(r"^### ([a-z][\w.:]+)", (ROOT / "docs/reference/lua-api.md").read_text(), re.MULTILINE)
     assert len(names) > 70
-    page.goto((book / "index.html").as_uri())
-    page.locator("#mdbook-search-toggle").click()
     missed = {}
     for query, name in [*zip(names, names, strict=True), ("or_nil", "kvdb.json.or_nil")]:
-        page.locator("#mdbook-searchbar").fill(query)
-        page.keyboard.press("End")
-        expect(page.locator("#mdbook-searchresults-header")).to_contain_text(f"'{query}'")
-        found = page.eval_on_selector_all("#mdbook-searchresults a", "all => all.map((a) => a.pathname + a.hash)")[:3]
+        found = search(query)[:3]
         if not any(link.endswith("/lua-api.html#" + re.sub("[.:]", "", name)) for link in found):
             missed[query] = found
     assert missed == {}
+
+
+def test_a_search_for_a_task_finds_its_guide_first(search):
+    missed = []
+    for guide, queries in TASKS.items():
+        for query in queries:
+            first = next(iter(search(query)), "nothing")
+            if f"/guides/{guide}.html" not in first:
+                missed.append(f"{query}: {first}")
+    assert not missed, "\n".join(missed)
