@@ -19,12 +19,12 @@ jobs:
       # The tests create network namespaces, mount disk images and keep their data in /dev/shm.
       options: --init --privileged --volume /dev:/dev
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           # The upgrade tests build the latest release from its commit.
           fetch-depth: 0
-      - uses: mamba-org/setup-micromamba@v2
-      - uses: actions/cache@v4
+      - uses: mamba-org/setup-micromamba@v3
+      - uses: actions/cache@v5
         with:
           path: ~/.cache/kvdb
           key: kvdb-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.ci/setup/*') }}

@@ -10,9 +10,17 @@ jobs:
     uses: ./.github/workflows/ci.yml
     with:
       target: check-full
+  advisories:
+    # Through ci.yml, this short job could save an almost empty cache under the key that the builds use.
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v7
+      - uses: mamba-org/setup-micromamba@v3
+      - run: make advisories
   macos:
     runs-on: macos-15
     timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: make smoke

@@ -20,7 +20,7 @@ jobs:
       # buildah mounts the image's file system.
       options: --init --privileged
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: make setup-runner package PACKAGES="$PWD/dist"
       # The other job supplies the clients' packages and SHA256SUMS, which this one must not overwrite.
       - if: runner.arch == 'ARM64'
@@ -28,7 +28,7 @@ jobs:
         run: |
           grep arm64 SHA256SUMS >SHA256SUMS-arm64
           find . -type f ! -name '*arm64*' -delete
-      - uses: softprops/action-gh-release@v2
+      - uses: softprops/action-gh-release@v3
         with:
           draft: true
           files: dist/*
