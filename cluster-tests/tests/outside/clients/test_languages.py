@@ -315,6 +315,13 @@ def test_asyncio_waits_for_the_cleanup_of_a_cancelled_handler(max_time, causes, 
     assert run("python", source) == ["cleaned", "ended"]
 
 
+def test_asyncio_cancels_handlers_and_lock_blocks_whatever_they_have_recovered_from(clusters, installation):
+    leader = clusters["default"].leader
+    with leader.client() as http:
+        name = create_bucket(http)
+    assert installation.run(sys.executable, "cancellations.py", leader.url, KEY, name).splitlines() == []
+
+
 def test_javascript_waits_for_the_cleanup_of_an_aborted_handler(run):
     source = """
         const [queue, stop] = [bucket.queue("q"), new AbortController()];

@@ -34,6 +34,8 @@ TURN_MAX = 0.01
 RENEWAL_WAIT_MAX, RENEWAL_NAP = 0.5, 0.005
 # These leases are being renewed, each by its event loop.
 KEEPERS: dict[Keeper, asyncio.AbstractEventLoop] = {}
+# A block whose lease is lost is cancelled with this message.
+LOSS_MESSAGE = "the lease is lost"
 
 
 class AsyncExchange(Exchange[AsyncConnection, T]):
@@ -211,6 +213,11 @@ class AsyncLease(LeaseBase):
 async def hold(
     pool: Pool[AsyncConnection], create: Callable[[], Keeper], kind: Kind = "call"
 ) -> AsyncIterator[AsyncLease]:
+    attempts: set[asyncio.Task[None]] = set()
+    keeper, owner = create(), asyncio.current_task()
+    lease = AsyncLease(keeper)
+    count_at_start = count_at_loss = count_cancellations(owner)
+
     async def renew() -> None:
         while not await lease._wait_lost(keeper.pause()):
             if renewal := keeper.renewal():
@@ -218,8 +225,12 @@ async def hold(
                 attempt.add_done_callback(attempts.discard)
 
     async def guard() -> bool:
+        nonlocal count_at_loss
         await lease._wait_lost()
-        return owner is not None and keeper.loss is not None and owner.cancel()
+        count_at_loss = count_cancellations(owner)
+        # A cancellation that is already on its way must arrive first, or asyncio would merge it with this one.
+        await asyncio.sleep(0)
+        return owner is not None and keeper.loss is not None and owner.cancel(LOSS_MESSAGE)
 
     async def leave() -> None:
         if renewals:
@@ -230,9 +241,6 @@ async def hold(
             attempt.cancel()
         await complete(pool, keeper.leave())
 
-    attempts: set[asyncio.Task[None]] = set()
-    keeper, owner = create(), asyncio.current_task()
-    lease, cancellations = AsyncLease(keeper), count_cancellations(owner)
     renewals = guarding = None
     try:
         await complete(pool, keeper.acquire(), kind)
@@ -240,9 +248,11 @@ async def hold(
         KEEPERS[keeper] = asyncio.get_running_loop()
         renewals.add_done_callback(lambda _: KEEPERS.pop(keeper))
         yield lease
-    except asyncio.CancelledError:
-        # Only the guard's own cancellation becomes the error below.
-        if not has_cancelled(guarding) or count_cancellations(owner) > cancellations + 1:
+    except asyncio.CancelledError as error:
+        # Only the guard's own cancellation becomes the error below. The count also includes cancellations from which
+        # the block has recovered, so those before the loss are ignored unless the error stems from one of them.
+        ignored = count_at_loss if stems_only_from_loss(error) else count_at_start
+        if not has_cancelled(guarding) or count_cancellations(owner) > ignored + 1:
             raise
     finally:
         if sys.version_info >= (3, 11) and owner and has_cancelled(guarding):
@@ -261,9 +271,42 @@ def has_cancelled(guard: asyncio.Task[bool] | None) -> bool:
     return guard is not None and guard.done() and not guard.cancelled() and guard.result()
 
 
+def stems_only_from_loss(error: BaseException | None) -> bool:
+    """Returns False if the error is another cancellation, or has interrupted the cleanup after one."""
+    while error is not None:
+        if isinstance(error, asyncio.CancelledError) and error.args != (LOSS_MESSAGE,):
+            return False
+        error = error.__context__
+    return True
+
+
 def count_cancellations(task: asyncio.Task[Any] | None) -> int:
-    """Python 3.10 does not count them."""
+    """A count above 0 does not prove that a cancellation is under way. Python 3.10 does not count them.
+
+    It stays raised if the task has caught a cancellation, and before Python 3.13 also after a failed `TaskGroup`.
+    """
     return task.cancelling() if sys.version_info >= (3, 11) and task else 0
+
+
+class Shutdown(asyncio.Future[None]):
+    """Notices when all tasks of the loop are cancelled at once, as at the end of `asyncio.run`.
+
+    A task of its own waits for this future. Nothing else cancels that task, because only `all_tasks` reveals it.
+    """
+
+    initiator: asyncio.Task[Any] | None = None
+
+    async def watch(self) -> None:
+        await self
+
+    def cancel(self, msg: Any | None = None) -> bool:
+        self.initiator = asyncio.current_task(self.get_loop())
+        return super().cancel(msg)
+
+    def may_have_reached(self, task: asyncio.Task[Any]) -> bool:
+        """A program's own shutdown may spare some tasks, and usually spares the one that performs it."""
+        is_spared = task.cancelling() == 0 if sys.version_info >= (3, 11) else task is self.initiator
+        return self.cancelled() and not is_spared
 
 
 async def await_cleanup(task: asyncio.Task[Any]) -> None:
@@ -365,9 +408,12 @@ class AsyncQueue(Handle):
                 return error
 
         def cancel(task: asyncio.Task[Any]) -> None:
-            # The end of `asyncio.run` cancels every task, and a second cancellation would interrupt a cleanup.
-            if not (count_cancellations(serving) and count_cancellations(task)):
+            # A second cancellation would interrupt the handler's cleanup.
+            if not shutdown.may_have_reached(task):
                 task.cancel()
+            elif task is shutdown.initiator:
+                # It may have spared itself, and have its count from an earlier cancellation.
+                task.get_loop().call_later(GRACE, task.cancel)
 
         async def call_in_time(job: _coordination.Job) -> object:
             # A hung handler may ignore its cancellation, so it gets a task that can be left behind.
@@ -392,21 +438,34 @@ class AsyncQueue(Handle):
             await complete(self._pool, worker.settle(keeper, failure))
 
         async def serve() -> None:
-            running: set[asyncio.Task[None]] = set()
+            running: dict[asyncio.Task[None], JobKeeper] = {}
+            RELEASES.add(watching := asyncio.create_task(shutdown.watch()))
+            watching.add_done_callback(RELEASES.discard)
             try:
                 while keeper := await complete(self._pool, worker.take()):
-                    running.add(asyncio.create_task(run(keeper, list(running) if keeper.runs_alone else [])))
+                    running[asyncio.create_task(run(keeper, list(running) if keeper.runs_alone else []))] = keeper
                     while len(running) >= (1 if keeper.runs_alone else concurrency):
-                        _, running = await asyncio.wait(running, return_when=asyncio.FIRST_COMPLETED)
+                        done, _ = await asyncio.wait(running, return_when=asyncio.FIRST_COMPLETED)
+                        for task in done:
+                            del running[task]
             except asyncio.CancelledError:
-                for task in running:
-                    cancel(task)
+                for task, keeper in running.items():
+                    if keeper.since_loss:
+                        # The loss has cancelled this handler, which may be cleaning up or may have ignored that.
+                        task.get_loop().call_later(GRACE - keeper.since_loss.elapsed(), cancel, task)
+                    else:
+                        cancel(task)
                 raise
             finally:
                 worker.stopping = True
-                await asyncio.gather(*running, return_exceptions=True)
+                try:
+                    await asyncio.gather(*running, return_exceptions=True)
+                finally:
+                    if not shutdown.done():
+                        shutdown.set_result(None)
 
         worker = Worker(self._scope, handler, concurrency, ttl, backoff, max_time, stop)
+        shutdown = Shutdown()
         with SIGNALS.stopping(worker, stop is None):
             serving = asyncio.create_task(serve())
             try:

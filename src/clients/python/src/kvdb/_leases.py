@@ -53,6 +53,7 @@ class Keeper(ABC):
         self.scope, self.ttl = scope, check_ttl(ttl)
         self.token = 0
         self.loss: KvdbError | None = None
+        self.since_loss: Stopwatch | None = None
         # Called when the lease is lost or given up.
         self.wake: Callable[[], None] = lambda: None
         self._pid, self._stopped = os.getpid(), False
@@ -179,6 +180,7 @@ class Keeper(ABC):
     def _lose(self, why: str, cause: KvdbError | None = None) -> None:
         if not self.loss:
             loss = KvdbError("lease_lost", f"the lease is lost: {why}", reason=cause.reason if cause else None)
+            self.since_loss = Stopwatch()
             loss.__cause__, self.loss = cause, loss
             self._end_renewals()
 
