@@ -460,9 +460,11 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: bucket number {{ $labels.bucket_number }} has {{ $value | humanize }} dead letters"
           description: >-
-            Jobs of a work queue have no attempt left. `kvdb bucket list` shows the buckets with `dead_letters`.
-            `kvdb queue list BUCKET` finds the queue, and `kvdb queue dead BUCKET QUEUE` shows the errors. Fix their
-            cause and run `kvdb queue redrive BUCKET QUEUE`, or delete the dead letters in the console.
+            Jobs of a work queue have no attempt left, or a push has replaced them. `kvdb bucket list` shows the buckets
+            with `dead_letters`. `kvdb queue list BUCKET` finds the queue, and `kvdb queue dead BUCKET QUEUE` shows the
+            errors. Fix their cause and run `kvdb queue redrive BUCKET QUEUE`, or delete the dead letters in the console.
+            That command leaves those with the error "replaced by a push", because a newer job took their place.
+            Delete them, or redrive one by its ID if it must also run.
           docs: reference/coordination.md#queues
 
   - name: kvdb-requests
@@ -480,7 +482,8 @@ groups:
           summary: "{{ $labels.job }} turns away {{ $value | humanizePercentage }} of the requests with 503"
           description: >-
             The code in the answers says why: `overloaded` is a busy bucket or an exhausted share, which `kvdb top`
-            finds, or a slow disk; `no_leader` is a lost majority; `behind` is a follower that lags.
+            finds, or a slow disk; `no_leader` is a lost majority; `behind` is a follower that lags. A 503 that
+            a script chooses itself also counts.
           docs: guides/troubleshooting.md#requests-fail
 
       # KvdbOverloaded misses a small bucket in a busy cluster. The warning can end between two scrapes, hence the window.

@@ -20,8 +20,9 @@ import { work } from "./worker.js";
  */
 
 /**
- * While a job with the same `id` waits or runs, no other is added, until it has failed `attempts` times. `backoff` is
- * the least delay after the first failure, and doubles with each further one.
+ * While a job with the same `id` waits or runs, no other is added, until it has failed `attempts` times. A push then
+ * replaces it, and it becomes a dead letter if the payloads differ. `backoff` is the least delay after the first
+ * failure, and doubles with each further one.
  * @typedef {WriteOptions & {id?: string, delay?: number, attempts?: number, backoff?: number}} PushOptions
  */
 
@@ -253,7 +254,8 @@ export class Queue {
   }
 
   /**
-   * Sends all dead letters back, and returns their number. After an error, some may have been sent.
+   * Sends the dead letters back, and returns their number. After an error, some may have been sent.
+   * It leaves the jobs that a push has replaced. Only `redrive` sends one of those back.
    * @param {Abortable} [options]
    */
   async redriveAll(options = {}) {

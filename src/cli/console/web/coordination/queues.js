@@ -80,7 +80,7 @@ function showLetter({ id, error, payload, payload_base64: base64 }) {
 /** @param {Bucket} bucket @param {string} name @param {{id?: string, cursor?: string}} query */
 async function redrive(bucket, name, query) {
   const response = await bucket.call({ method: "POST", path: `${pathOf(bucket, "queues", name)}/redrive`, query });
-  return /** @type {{redriven: number, cursor?: string}} */ (response.json());
+  return /** @type {{redriven: number, replaced?: number, cursor?: string}} */ (response.json());
 }
 
 /** @param {Bucket} bucket @param {string} name @param {string} id */
@@ -92,18 +92,22 @@ async function redriveOne(bucket, name, id) {
 
 /** Resolves to true if it was confirmed and succeeded. @param {Bucket} bucket @param {string} name */
 function redriveAll(bucket, name) {
-  const body = h("p", {}, "Every dead letter of ", code(name), " becomes due, with fresh attempts.");
+  const effect = " become due, with fresh attempts. Those that a push has replaced stay here.";
+  const body = h("p", {}, "The dead letters of ", code(name), effect);
   // After a failed batch, another try continues here, so that a job that has died again is not sent twice.
   /** @type {string | undefined} */
   let cursor;
   let total = 0;
+  let replaced = 0;
   async function run() {
     do {
       const batch = await redrive(bucket, name, { cursor });
       total += batch.redriven;
+      replaced += batch.replaced ?? 0;
       cursor = batch.cursor;
     } while (cursor);
-    toast(`Sent ${count(total, "job")} back`);
+    const left = `. Left ${count(replaced, "dead letter")} that a push has replaced: redrive or delete each in its row.`;
+    toast(`Sent ${count(total, "job")} back${replaced > 0 ? left : ""}`);
   }
   return ask({ title: "Redrive all dead letters?", body, verb: "Redrive all", run });
 }

@@ -186,8 +186,9 @@ def push(
 ) -> Flow[str]:
     """Returns the job's ID. After `attempts` deliveries, 5 by default, it becomes a dead letter.
 
-    While a job with the same `id` waits or runs, no other is added, until it has failed `attempts` times. `backoff` is
-    the least delay after the first failure, and doubles with each further one.
+    While a job with the same `id` waits or runs, no other is added, until it has failed `attempts` times. A push then
+    replaces it, and it becomes a dead letter if the payloads differ. `backoff` is the least delay after the first
+    failure, and doubles with each further one.
     """
     pushed = yield from push_job(
         scope, payload, id=id, delay=delay, attempts=attempts, backoff=backoff, idempotency_key=idempotency_key
@@ -250,7 +251,10 @@ def redrive(scope: Scope, /, id: str, *, idempotency_key: str | None = None) -> 
 
 
 def redrive_all(scope: Scope, /) -> Flow[int]:
-    """Sends all dead letters back, and returns their number. After an error, some may have been sent."""
+    """Sends the dead letters back, and returns their number. After an error, some may have been sent.
+
+    It leaves the jobs that a push has replaced. Only `redrive` sends one of those back.
+    """
     total, cursor = 0, None
     while True:
         page = yield from scope.call("POST", "/redrive", query={"cursor": cursor}).complete(fields_of)
