@@ -159,11 +159,13 @@ impl Named {
 
     async fn redrive(&self, client: &Client, id: Option<&str>) -> Result<()> {
         let (line, mut cursor, mut all) = (ProgressLine::new(), None::<String>, 0);
+        let mut replaced = 0;
         loop {
             let query = [("id", id), ("cursor", cursor.as_deref())];
             let batch: Redriven =
                 client.call_below(Method::POST, &self.path("redrive"), &query).await?;
             (all, cursor) = (all + batch.redriven, batch.cursor);
+            replaced += batch.replaced.unwrap_or(0);
             if cursor.is_none() {
                 break;
             }
@@ -175,7 +177,12 @@ impl Named {
             ));
         }
         note(&format!("sent back {}", count(all, "dead letter")));
-        if all == 0 {
+        if replaced > 0 {
+            note(&format!(
+                "left {} that a later push has replaced: to run one anyway, name it with --id",
+                count(replaced, "dead letter")
+            ));
+        } else if all == 0 {
             note("`kvdb queue list` shows the names of the queues");
         }
         Ok(())

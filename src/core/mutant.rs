@@ -202,6 +202,10 @@ mutants! {
     QueueNeverPauses = "queue-never-pauses",
     /// Every interrupted job runs alone, as in 0.7.
     QueueAlwaysAlone = "queue-always-alone",
+    /// A job that a push has replaced still runs, as in 0.8. Found by the test of the queue's guarantees.
+    QueueKeepsReplaced = "queue-keeps-replaced",
+    /// A failing job keeps its ID, as in 0.7. That test must accept this, because it is only another rule.
+    QueueNeverReplaces = "queue-never-replaces",
     /// A job that has left its queue is still counted.
     QueueCountKeepsJob = "queue-count-keeps-job",
     /// A rank counts cached entries of a command that was lost.

@@ -249,6 +249,7 @@ mod tests {
             "src/engine/eval/tests/golden.rs",
             "src/engine/eval/tests/call_cache.rs",
             "src/engine/eval/tests/queue_failures.rs",
+            "src/engine/eval/tests/queue_guarantees.rs",
             "src/replica/raft/simulation/mod.rs",
             ".ci/make/faults.mk",
             "src/core/kv/transaction/derived/rank_cache.rs",

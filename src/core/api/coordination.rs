@@ -84,6 +84,9 @@ pub struct Cancelled {
 pub struct Redriven {
     /// The number of dead letters that are jobs again.
     pub redriven: u64,
+    /// The number of those that stay, if any do. A push has replaced them, so only a redrive with their `id` sends them back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaced: Option<u64>,
     /// Present if more may follow: send it as `cursor`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cursor: Option<String>,

@@ -72,7 +72,7 @@ impl Queue {
         Ok(self.write::<Redriven>(&action, Bytes::new()).await?.redriven > 0)
     }
 
-    /// Sends all dead letters back, and returns their number. After an error, some may have been sent.
+    /// Sends all dead letters back, except those that a push has replaced, and returns their number. After an error, some may have been sent.
     pub async fn redrive_all(&self) -> Result<u64> {
         let (mut total, mut next) = (0, Some(String::new()));
         while let Some(query) = next {

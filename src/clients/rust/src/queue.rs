@@ -50,7 +50,7 @@ pub struct Job {
 #[derive(Clone, Debug, Default)]
 pub struct JobOptions {
     /// Your own ID, of up to 128 bytes. While a job with this ID waits or runs, no other is added, until it has
-    /// failed `attempts` times.
+    /// failed `attempts` times. The new job then replaces it.
     pub id: Option<String>,
     /// The time until the job is due.
     pub delay: Duration,

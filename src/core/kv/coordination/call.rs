@@ -143,8 +143,15 @@ pub enum Reply {
     },
     /// The payload of an acknowledged job.
     Acknowledged(Bytes),
-    /// The number of dead letters that were sent back, and the cursor of the remaining ones.
-    Redriven(usize, Option<String>),
+    /// One batch of a redrive.
+    Redriven {
+        /// The number of dead letters that were sent back.
+        redriven: usize,
+        /// The number of those that stay, because a push has replaced them.
+        replaced: usize,
+        /// The cursor of the next batch.
+        cursor: Option<String>,
+    },
     /// The amount that is left, and for a denial the seconds to wait.
     Allowance(u64, Option<f64>),
 }
@@ -183,9 +190,12 @@ impl Reply {
                     r#"{{"id":{id},"{field}":{payload},"attempt":{attempt},"receipt":{receipt}{ended}}}"#
                 )
             }
-            Reply::Redriven(count, None) => json!({ "redriven": count }).to_string(),
-            Reply::Redriven(count, cursor) => {
-                json!({ "redriven": count, "cursor": cursor }).to_string()
+            Reply::Redriven { redriven, replaced, cursor } => {
+                let mut fields = serde_json::Map::new();
+                fields.insert("redriven".to_owned(), redriven.into());
+                fields.extend(cursor.map(|cursor| ("cursor".to_owned(), cursor.into())));
+                fields.extend((replaced > 0).then(|| ("replaced".to_owned(), replaced.into())));
+                Value::Object(fields).to_string()
             }
             Reply::Allowance(remaining, wait) => {
                 let (allowed, wait) = (wait.is_none(), wait.unwrap_or(0.0));

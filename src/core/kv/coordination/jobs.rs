@@ -5,7 +5,7 @@
 //! | `due:TIME:REVISION:NUMBER` | a job's ID. This is its *position*: the first is the next job, and a lease moves it into the future |
 //! | `state:ID` | its [`Job`] |
 //! | `job:ID` | its payload, which is written only once |
-//! | `dead:ID` | the payload of a job that has used up its attempts |
+//! | `dead:ID` | the payload of a job that has used up its attempts, or that a push has replaced |
 //! | `failure:ID` | the [`Failure`] of that dead letter |
 //!
 //! A *compact* job has only the first key, with `job `, its state, a newline and its payload. A small job is compact for as long as
@@ -89,6 +89,18 @@ pub(super) struct Failure {
     pub(super) attempts: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) backoff: Option<u64>,
+    /// True if a push has taken its ID. The error cannot say that, because workers choose their errors.
+    #[serde(default, rename = "replaced", skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_replaced: bool,
+}
+
+/// The reason why a job becomes a dead letter.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cause<'c> {
+    /// Its last attempt has failed, with this error.
+    Failed(Option<&'c str>),
+    /// A push has taken its ID.
+    Replaced,
 }
 
 fn is_zero(count: &u64) -> bool {
@@ -342,10 +354,14 @@ impl Jobs<'_> {
     }
 
     /// Turns a job into a dead letter, and returns the size of its payload.
-    pub(super) fn bury(&mut self, job: &Job, error: Option<&str>, now: u64) -> Result<usize> {
+    pub(super) fn bury(&mut self, job: &Job, cause: Cause<'_>, now: u64) -> Result<usize> {
         let (payload, id) = (self.remove(job)?, self.unused_id("dead", &job.id)?);
         self.set("dead", &id, &payload)?;
         if self.txn.cluster_version()? >= version::QUEUES {
+            let error = match cause {
+                Cause::Failed(error) => error,
+                Cause::Replaced => Some("replaced by a push"),
+            };
             let error = error.map(|error| match self.txn.check_ceiling() {
                 Ok(()) => abridged(error, ERROR_BYTES_MAX),
                 Err(_) => abridged(error, SHORT_ERROR_BYTES_MAX).replace(char::is_control, " "),
@@ -355,6 +371,7 @@ impl Jobs<'_> {
                 failed_at: Some(now),
                 attempts: Some(job.attempts),
                 backoff: job.backoff,
+                is_replaced: cause == Cause::Replaced,
             };
             let key = self.key("failure", &id)?;
             set_json(self.txn, &key, &failure, Lifetime::Unlimited)?;

@@ -1,7 +1,7 @@
 //! The rules of a work queue: leases, attempts and dead letters.
 
 use super::call::{Action, Argument, Call, Caller, Reply, cursor_at, parse_cursor, require};
-use super::jobs::{ID_BYTES_MAX, Job, Jobs};
+use super::jobs::{Cause, ID_BYTES_MAX, Job, Jobs};
 use crate::error::{Error, LeaseConflict, Result};
 use crate::kv::keyspace::successor;
 use crate::kv::permission::Permission::{self, Delete, Enumerate, Read, Write};
@@ -21,8 +21,10 @@ const MOVED_BYTES_MAX: usize = 1 << 20;
 const LAPSES_MAX: u64 = 3;
 /// The jobs among which a take looks for those that the same crash has interrupted.
 const NEIGHBOURS_MAX: usize = 128;
-/// A take looks at no more jobs than this, which keeps it within the limit on reads.
+/// A take or a redrive looks at no more jobs than this, which keeps it within the limit on reads.
 const VISITED_MAX: usize = 50_000;
+/// A redrive reads at most this many bytes of the dead letters that it leaves.
+const VISITED_BYTES_MAX: usize = 64 << 20;
 
 const OUTDATED: &str =
     "the receipt is outdated: the job was acknowledged, returned, or taken again after its lease";
@@ -98,13 +100,20 @@ fn free_id(jobs: &mut Jobs<'_>, id: &str, new_payload: &[u8], now: u64) -> Resul
     }
     if job.attempt >= job.attempts {
         // It can never run again, although no take has buried it yet.
-        return jobs.bury(&job, Some(LEASE_ENDED), now).map(|_| true);
+        return jobs.bury(&job, Cause::Failed(Some(LEASE_ENDED)), now).map(|_| true);
     }
-    // It may only have met an outage, so it stays unless the new job repeats it.
-    let (id, time) = (jobs.unused_id("state", id)?, job.due_time());
-    let payload = Some(jobs.remove(&job)?).filter(|old| old != new_payload);
-    if payload.is_some() {
+    if mutant::is(Mutant::QueueNeverReplaces) {
+        return Ok(false);
+    }
+    // It may only have met an outage, so its payload is kept unless the new job repeats it.
+    if jobs.payload(&job)?.is_none_or(|old| old == new_payload) {
+        jobs.remove(&job)?;
+    } else if mutant::is(Mutant::QueueKeepsReplaced) {
+        let (id, time) = (jobs.unused_id("state", id)?, job.due_time());
+        let payload = Some(jobs.remove(&job)?);
         jobs.schedule(Job { id, payload, due: String::new(), receipt: None, ..job }, time)?;
+    } else {
+        jobs.bury(&job, Cause::Replaced, now)?;
     }
     Ok(true)
 }
@@ -159,7 +168,7 @@ pub(super) fn take(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> R
                 None => _ = jobs.remove(&job)?,
             },
             Some(job) if visited < MOVED_MAX && buried_bytes < MOVED_BYTES_MAX => {
-                buried_bytes += jobs.bury(&job, Some(LEASE_ENDED), caller.now)?;
+                buried_bytes += jobs.bury(&job, Cause::Failed(Some(LEASE_ENDED)), caller.now)?;
             }
             // A later take buries it. This one still has to find the jobs behind it.
             _ => {}
@@ -255,7 +264,7 @@ pub(super) fn fail(
     delay: u64,
 ) -> Result<()> {
     if job.attempt >= job.attempts {
-        return jobs.bury(&job, error, now).map(drop);
+        return jobs.bury(&job, Cause::Failed(error), now).map(drop);
     }
     let backoff = job.backoff_ms();
     jobs.schedule(
@@ -270,28 +279,59 @@ pub(super) fn cancel(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) ->
     Ok(Reply::Removed("cancelled", waiting.map(|job| jobs.remove(&job)).transpose()?.is_some()))
 }
 
+/// Sends dead letters back. One that a push has replaced is outdated, so it needs to be named.
 pub(super) fn redrive(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> Result<Reply> {
     let mut jobs = open(txn, call, caller, &[Enumerate, Read, Delete, Write])?;
     jobs.txn.check_ceiling()?;
     let only = call.get("id").map(|_| id_of(call)).transpose()?;
     let mut range = jobs.range("dead", only.as_deref().unwrap_or_default());
-    range.end = only.map(|_| successor(&range.prefix).into());
+    range.end = only.as_ref().map(|_| successor(&range.prefix).into());
     range.start = parse_cursor(call.bytes("cursor"), &range.prefix)?;
-    let (mut count, mut bytes) = (0, 0);
+    let mut redriven = Tally::default();
+    let mut replaced = Tally::default();
+    let mut cursor = None;
     while let Some((key, record)) = jobs.txn.list(&range, 1)?.pop() {
-        if count >= MOVED_MAX || bytes >= MOVED_BYTES_MAX {
-            return Ok(Reply::Redriven(count, Some(cursor_at(&key))));
+        if redriven.reaches(MOVED_MAX, MOVED_BYTES_MAX)
+            || replaced.reaches(VISITED_MAX, VISITED_BYTES_MAX)
+        {
+            cursor = Some(cursor_at(&key));
+            break;
         }
-        (count, bytes, range.start) =
-            (count + 1, bytes + record.value.len(), Some(successor(&key).into()));
+        range.start = Some(successor(&key).into());
         let dead = jobs.rest_of("dead", &key)?;
-        let (failure, id) = (jobs.failure(dead)?, jobs.unused_id("state", dead)?);
-        let (attempts, backoff) = (failure.attempts.unwrap_or(ATTEMPTS_DEFAULT), failure.backoff);
-        jobs.schedule(
-            Job { id, attempts, backoff, payload: Some(record.value), ..Job::default() },
-            caller.now,
-        )?;
+        let failure = jobs.failure(dead)?;
+        if failure.is_replaced && only.is_none() {
+            replaced.add(&record.value);
+            continue;
+        }
+        redriven.add(&record.value);
+        let job = Job {
+            id: jobs.unused_id("state", dead)?,
+            attempts: failure.attempts.unwrap_or(ATTEMPTS_DEFAULT),
+            backoff: failure.backoff,
+            payload: Some(record.value),
+            ..Job::default()
+        };
+        jobs.schedule(job, caller.now)?;
         jobs.delete("dead", dead)?;
     }
-    Ok(Reply::Redriven(count, None))
+    Ok(Reply::Redriven { redriven: redriven.jobs, replaced: replaced.jobs, cursor })
+}
+
+/// A number of jobs, and the bytes of their payloads.
+#[derive(Default)]
+struct Tally {
+    jobs: usize,
+    bytes: usize,
+}
+
+impl Tally {
+    fn add(&mut self, payload: &[u8]) {
+        self.jobs += 1;
+        self.bytes += payload.len();
+    }
+
+    fn reaches(&self, jobs: usize, bytes: usize) -> bool {
+        self.jobs >= jobs || self.bytes >= bytes
+    }
 }

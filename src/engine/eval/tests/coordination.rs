@@ -91,7 +91,7 @@ impl Leader {
         [status.due, status.delayed, status.leased, status.dead]
     }
 
-    fn dead(&self) -> Value {
+    pub(super) fn dead(&self) -> Value {
         json!(inspect::dead_letters(&mut self.read(), &page("q")).unwrap().jobs)
     }
 

@@ -19,6 +19,7 @@ mod call_cache;
 mod coordination;
 mod golden;
 mod queue_failures;
+mod queue_guarantees;
 mod reruns;
 mod script_tokens;
 mod time_reset;

@@ -1,6 +1,6 @@
 //! The table of failures in the reference of work queues: what becomes of each job, and how long the good ones wait.
 
-use kvdb_core::kv::coordination::Action::{Ack, Nack, Push, Take};
+use kvdb_core::kv::coordination::Action::{Ack, Cancel, Nack, Push, Redrive, Take};
 use kvdb_core::mutant::{Mutant, PLANTED};
 use serde_json::{Value, json};
 
@@ -185,8 +185,8 @@ fn bad_jobs_in_an_idle_queue_are_not_retried_at_every_poll() {
 }
 
 #[test]
-fn a_job_that_has_failed_for_all_its_attempts_frees_its_id_and_is_not_lost() {
-    for (payload, done) in [("new", ["new", "old"].as_slice()), ("old", &["old"])] {
+fn a_push_replaces_a_job_that_has_failed_for_all_its_attempts() {
+    for (payload, dead) in [("new", 1), ("old", 0)] {
         let mut leader = leader();
         leader.coordinate(Push, "id=k&attempts=2&payload=old");
         let push = format!("id=k&payload={payload}");
@@ -195,10 +195,32 @@ fn a_job_that_has_failed_for_all_its_attempts_frees_its_id_and_is_not_lost() {
             assert_eq!(leader.coordinate(Push, &push)["duplicate"], is_duplicate);
         }
         assert_eq!(leader.coordinate(Push, &push)["duplicate"], true);
-        leader.now += 1000;
-        assert_eq!(consume(&mut leader, 10, false).unwrap(), done);
+        assert_eq!(leader.counts(), [1, 0, 0, dead]);
+        assert_eq!(consume(&mut leader, 10, false).unwrap(), [payload]);
+        if dead > 0 {
+            assert_eq!(leader.dead()[0]["error"], "replaced by a push");
+            assert_eq!(leader.coordinate(Redrive, ""), json!({"redriven": 0, "replaced": 1}));
+            assert_eq!(leader.coordinate(Redrive, "id=k"), json!({"redriven": 1}));
+            assert_eq!(consume(&mut leader, 10, false).unwrap(), ["old"]);
+        }
         assert_eq!(leader.read().counts().keys, 0);
     }
+}
+
+#[test]
+fn a_redrive_finds_the_failed_jobs_behind_more_than_a_batch_of_replaced_ones() {
+    let mut leader = leader();
+    for time in 0..=600 {
+        leader.coordinate(Push, &format!("id=a&attempts=1&payload={time}"));
+        assert!(consume(&mut leader, 1, true).is_none());
+    }
+    assert_eq!(leader.coordinate(Cancel, "id=a"), json!({"cancelled": true}));
+    leader.coordinate(Push, "id=b&attempts=1&payload=failed");
+    let job = leader.coordinate(Take, "");
+    // A worker's error is only text.
+    leader.settle(Nack, &job, "error=replaced by a push");
+    assert_eq!(leader.coordinate(Redrive, ""), json!({"redriven": 1, "replaced": 600}));
+    assert_eq!(consume(&mut leader, 10, false).unwrap(), ["failed"]);
 }
 
 #[test]

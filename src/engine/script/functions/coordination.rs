@@ -154,7 +154,7 @@ fn results(host: &Host, lua: &Lua, action: Action, reply: Reply) -> mlua::Result
     let text =
         |bytes: &[u8]| host.budget.charge_bytes(bytes.len()).and_then(|()| lua_string(lua, bytes));
     match reply {
-        Reply::Done | Reply::Redriven(..) => ().into_lua_multi(lua),
+        Reply::Done | Reply::Redriven { .. } => ().into_lua_multi(lua),
         Reply::Nothing | Reply::Holder(None) => Value::Nil.into_lua_multi(lua),
         Reply::Waiter(token, _) if action == Action::Acquire => (token as f64).into_lua_multi(lua),
         Reply::Waiter(_, held) if action == Action::Renew => held.into_lua_multi(lua),
