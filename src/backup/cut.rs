@@ -1,8 +1,12 @@
 //! The place in the log where a restore ends.
 
+use kvdb_core::api::time::show;
+use kvdb_core::clock::{DOUBT_MS, TRUSTED_STEP_MS_MAX};
+use kvdb_core::encoding;
 use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::{BucketMeta, Command};
+use kvdb_core::kv::{BucketMeta, Command, DIRECTORY, Row, View, store};
 
+use super::parts::CLOCK_ERROR_MS;
 use super::revision::Sought;
 use super::until::{Moment, Until};
 
@@ -61,4 +65,23 @@ impl<'b> Cut<'b> {
     pub(super) fn check_revision(&self) -> Result<()> {
         self.sought.as_ref().map_or(Ok(()), Sought::check)
     }
+}
+
+/// Fails if the last writes of a restored state may have happened after the requested time. While a leader doubts a step of its
+/// clock, it stamps them with its old time, which may be over a week earlier.
+pub(super) fn check_clock_doubt(view: &dyn View, last: Moment, until: Until<'_>) -> Result<()> {
+    let Until::Time(requested) = until else { return Ok(()) };
+    let Some(row) = store::row(view, DIRECTORY, &Row::clock_doubt())? else { return Ok(()) };
+    let began: u64 = encoding::decode("clock doubt", &row)?;
+    let ends_in_doubt = last.time <= began + DOUBT_MS.unsigned_abs() + CLOCK_ERROR_MS;
+    let is_after_step = requested + CLOCK_ERROR_MS >= began + TRUSTED_STEP_MS_MAX.unsigned_abs();
+    if ends_in_doubt && is_after_step {
+        return Err(Error::invalid(format!(
+            "the clock stepped by more than a week at {}, and the writes up to entry {} have the old time, so they may follow the \
+             requested time: use --revision or --index, which `kvdb bucket history` helps to choose",
+            show(began),
+            last.index
+        )));
+    }
+    Ok(())
 }

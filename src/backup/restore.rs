@@ -19,7 +19,7 @@ use kvdb_replica::raft::{Replay, applied_index};
 use kvdb_replica::storage::{DataDir, Pace, PacedView, State, Tuning};
 
 use super::catalog::{ADD_FIRST, Base, Corruption, Range, Read, ReadError, blame};
-use super::cut::Cut;
+use super::cut::{Cut, check_clock_doubt};
 use super::export::export;
 use super::parts::{AHEAD_MS, CLOCK_ERROR_MS, Entries, ROWS_BYTES};
 use super::revision::Sought;
@@ -171,9 +171,10 @@ async fn attempt(
     }
     cut.check_revision()?;
     let view = state.view();
+    let last = Moment { index: applied_index(&*view)?, time: cut.time.max(base.manifest.time) };
+    check_clock_doubt(&*view, last, until)?;
     verify(&*view, progress)?;
     let buckets = store::buckets(&*view)?;
-    let last = Moment { index: applied_index(&*view)?, time: cut.time.max(base.manifest.time) };
     let ended = count_ended(&*view, &buckets)?;
     drop(view);
     state.close()?;

@@ -72,6 +72,11 @@ impl Offset {
         self.0.write_all_at(&nanos.to_le_bytes(), 0).map_err(|e| e.to_string())
     }
 
+    /// Sets the total time of the node's suspensions, by which its boot clock is ahead. The wall clock stays.
+    pub fn set_suspended(&self, nanos: i64) -> Result<(), String> {
+        self.0.write_all_at(&nanos.to_le_bytes(), 8).map_err(|e| e.to_string())
+    }
+
     /// The current distance.
     pub fn get(&self) -> Result<i64, String> {
         let mut nanos = [0; 8];

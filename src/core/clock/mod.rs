@@ -13,7 +13,8 @@
 //!   nothing, and hands leadership to a voter whose clock is good.
 //! - **A step is followed if a majority of the voters' wall clocks agrees with it**, or if there is no other voter.
 //!   So a clock that was set right counts as good again, all clocks may be set together, and a machine that was
-//!   suspended catches up. Only in this case does time go back. A step of more than a week must first last for an hour.
+//!   suspended catches up. Only in this case does time go back. A step of more than a week must first last for an hour,
+//!   unless it is evidently right (`node/clock_step.rs`).
 //! - If the clocks of no majority are known, a clock counts as good. A new leader first waits a moment for them.
 //!
 //! Clocks are compared as their distances from this process's monotonic clock: a distance stays the same until
@@ -34,6 +35,10 @@ pub use random::{ClockAndRandom, random_bucket_name, random_bytes, random_name};
 
 /// A difference between two clocks from which on it counts as a step.
 const STEP_MS: i64 = 500;
+/// A larger step is more likely a bad time server than a correction.
+pub const TRUSTED_STEP_MS_MAX: i64 = 7 * 86_400_000;
+/// A node doubts such a step, and keeps its old time, for this long.
+pub const DOUBT_MS: i64 = 3_600_000;
 
 /// The clocks of a machine; tests move clocks of their own.
 pub trait ClockSource: Send + Sync + 'static {

@@ -176,6 +176,11 @@ impl Row {
         Row::named(Table::Policy, bucket)
     }
 
+    /// The directory's row with the time at which a leader last began to doubt a step of its clock. No bucket has this name.
+    pub fn clock_doubt() -> Self {
+        Row::named(Table::Policy, "clock doubt")
+    }
+
     /// The row that lists another row under its expiry time.
     pub fn expiry(expires_at: u64, of: &Row) -> Self {
         Row::listed(expires_at, of.table as u8, of)

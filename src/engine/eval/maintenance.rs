@@ -36,6 +36,11 @@ pub(super) fn run(
                 (ready.map(|_| None), Effect::ResetTime)
             }
         },
+        Maintenance::NoteClockDoubt => {
+            let time = kvdb_core::encoding::encode(&txn.clock());
+            let row = time.and_then(|time| txn.put_row(Row::clock_doubt(), Some(time.into())));
+            (row.map(|()| None), Effect::Write)
+        }
         Maintenance::RaiseVersion(to) => {
             let row = txn.put_row(Row::cluster_version(), Some(to.to_string().into()));
             (row.map(|()| None), Effect::Write)

@@ -134,6 +134,13 @@ impl Group {
         self.run(DIRECTORY, request, None).await.map(drop).map_err(|failure| failure.error)
     }
 
+    /// Records that the times of the next writes may be far behind; only on the leader.
+    pub(crate) async fn note_clock_doubt(&self) -> Result<()> {
+        self.ready().await?;
+        let request = BucketRequest::Maintenance(Maintenance::NoteClockDoubt);
+        self.run(DIRECTORY, request, None).await.map(drop).map_err(|failure| failure.error)
+    }
+
     /// Queues a request at once. The future waits for its outcome.
     pub(crate) fn run(
         &self,

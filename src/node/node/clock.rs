@@ -7,9 +7,12 @@ use std::time::Duration;
 use futures::future::join_all;
 use kvdb_core::api::WarningKind;
 use kvdb_core::clock::{Clock, Clocks, Comparison, Skew, apart, is_skewed};
+use kvdb_core::kv::store;
 use kvdb_replica::peer::{MemberInfo, NodeId};
+use kvdb_replica::platform::suspended_ms;
 
 use super::Node;
+use super::clock_step::{LargeSteps, Readings};
 use super::peer_messages::CLOCK;
 use crate::group::Next;
 
@@ -20,9 +23,8 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time for which the last answer of a silent voter counts.
 const REMEMBERED_MS: i64 = 10_000;
-/// A larger step is more likely a bad time server than a correction, so it is followed only once it has lasted.
-const STEP_MS_MAX: i64 = 7 * 86_400_000;
-const LASTING_MS: i64 = 3_600_000;
+/// Time for recording a doubt in the log. The next round tries again.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Node {
     /// The node's clock.
@@ -37,6 +39,19 @@ impl Node {
         let skew = self.clock_skew();
         let median = own.from(monotonic).time.saturating_sub(skew.offset_ms);
         !skew.is_skewed && apart(other.time, median) > self.0.clock_skew_max_ms
+    }
+
+    /// Returns true if a bucket was last written after this node's time, but not after that of its wall clock.
+    async fn step_passes_write(&self, own: Clocks) -> bool {
+        let bound_ms = self.0.clock_skew_max_ms;
+        let passed = own.time.saturating_add(bound_ms)..own.wall.saturating_add(bound_ms);
+        let view = self.group().state().view();
+        let scan = move || {
+            let mut times =
+                store::each_bucket(&*view).map_while(Result::ok).map(|(_, own)| own.now);
+            times.any(|time| passed.contains(&time.cast_signed()))
+        };
+        tokio::task::spawn_blocking(scan).await.unwrap_or(false)
     }
 }
 
@@ -68,8 +83,7 @@ pub(super) struct Rounds {
     attempts: usize,
     /// True if the wall clock had stepped away in the last round.
     stepped: bool,
-    /// The size of a very large step, and the monotonic time at which it was first seen.
-    large_step: Option<(i64, i64)>,
+    large_steps: LargeSteps,
 }
 
 impl Rounds {
@@ -92,13 +106,7 @@ impl Rounds {
         };
         let mut now = compare();
         // A skewed node only joins the time that the others have already.
-        let waits = self.must_wait(node.clock().read()) && now.follow && !is_skewed(now.skew);
-        let warning = || {
-            format!(
-                "the clock of node {own_id} has stepped by more than a week. If it is wrong, correct it within an hour. If it is right, restart the node: until then, TTLs and backups use the old time"
-            )
-        };
-        node.warn(WarningKind::ClockStep, waits.then(warning));
+        let waits = self.must_wait(node, now.follow && !is_skewed(now.skew)).await;
         now.follow &= !waits;
         self.stepped |= waits;
         self.heed_step(node, now.follow);
@@ -115,12 +123,22 @@ impl Rounds {
         Next::Interval
     }
 
-    /// Returns true while a very large step has not lasted long enough.
-    fn must_wait(&mut self, (own, monotonic): (Clocks, i64)) -> bool {
-        let step = own.wall.saturating_sub(own.time);
-        let same = self.large_step.filter(|(seen, _)| apart(*seen, step) < LASTING_MS);
-        self.large_step = (apart(step, 0) > STEP_MS_MAX).then(|| same.unwrap_or((step, monotonic)));
-        self.large_step.is_some_and(|(_, since)| monotonic - since < LASTING_MS)
+    /// Returns true if the node would follow a step, but doubts it. It then warns, and as the leader it records the doubt.
+    async fn must_wait(&mut self, node: &Node, would_follow: bool) -> bool {
+        // This comes first: a suspension between the two readings must not count as followed already.
+        let suspended_ms = suspended_ms();
+        let (own, running_ms) = node.clock().read();
+        let readings = Readings { own, running_ms, suspended_ms };
+        let doubt = self.large_steps.doubt(readings, node.step_passes_write(own)).await;
+        let doubt = doubt.filter(|_| would_follow);
+        node.warn(WarningKind::ClockStep, doubt.as_ref().map(|doubt| doubt.warning(node.id())));
+        let Some(doubt) = doubt else { return false };
+        // A restore recognizes times that are ahead by itself.
+        if doubt.step_ms > 0 && !doubt.is_recorded && node.group().leads() {
+            let recorded = tokio::time::timeout(RECORD_TIMEOUT, node.group().note_clock_doubt());
+            doubt.is_recorded = matches!(recorded.await, Ok(Ok(())));
+        }
+        true
     }
 
     /// Follows a step of the wall clock if that is right; logs once if it is not.
@@ -129,6 +147,7 @@ impl Rounds {
         let by_ms = own.wall.saturating_sub(own.time);
         if follow {
             node.clock().follow();
+            self.large_steps.note_followed(suspended_ms());
             tracing::warn!(target: LOG, by_ms, "the wall clock has stepped, and is followed");
         } else if own.stepped() && !self.stepped {
             tracing::warn!(
@@ -211,25 +230,5 @@ mod tests {
         assert_eq!(known.clocks(), [at(5)]);
         known.forget(&[voter(2)], 2000);
         assert!(known.clocks().is_empty(), "no voter any more");
-    }
-
-    #[test]
-    fn only_a_step_of_more_than_a_week_must_last_for_an_hour() {
-        let mut rounds = Rounds::default();
-        let steps = [
-            (0, 7, false),
-            (1, 8, true),
-            (60, 8, true),
-            (61, 8, false),
-            (62, 0, false),
-            (63, 8, true),
-            (99, -900, true),
-            (158, -900, true),
-            (159, -900, false),
-        ];
-        for (minute, days, waits) in steps {
-            let clocks = Clocks { time: 0, wall: days * 86_400_000 };
-            assert_eq!(rounds.must_wait((clocks, minute * 60_000)), waits, "minute {minute}");
-        }
     }
 }

@@ -10,6 +10,7 @@ mod backup;
 mod backup_record;
 mod bucket_times;
 mod clock;
+mod clock_step;
 mod compaction;
 mod events;
 mod handover;

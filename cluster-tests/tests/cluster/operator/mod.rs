@@ -1,5 +1,6 @@
 //! Operators' procedures and mistakes that the operations campaign does not draw.
 
+mod clock_steps;
 mod erasure;
 mod imports;
 mod incidents;

@@ -168,7 +168,7 @@ fn writer_of(kind: &BucketRequest) -> Option<&'static str> {
         | B::BuildIndex(_)
         | B::RaiseRevision(..)
         | B::RecordRevision
-        | B::Maintenance(M::Tick { .. } | M::RaiseVersion(_)) => return None,
+        | B::Maintenance(M::Tick { .. } | M::RaiseVersion(_) | M::NoteClockDoubt) => return None,
     })
 }
 
