@@ -335,6 +335,11 @@ fn the_example_service_and_the_trigger_recipes_work_ci() {
 }
 
 #[test]
+fn the_commands_of_the_recovery_guide_work_ci() {
+    pytest("recovery");
+}
+
+#[test]
 fn web_sample() {
     pytest_part("web", "test_pages.py or test_tus.py");
 }
