@@ -99,7 +99,7 @@ pub fn median(values: impl IntoIterator<Item = f64>) -> f64 {
     lower.map_or(f64::NAN, |lower| f64::midpoint(lower, upper))
 }
 
-/// Returns a 95% confidence interval of the median, whatever the distribution. With up to eight values, that is their range.
+/// Returns the range of the values. From nine values on, it omits the extremes, and is a 95% confidence interval of the median.
 pub fn median_interval(values: impl IntoIterator<Item = f64>) -> Option<(f64, f64)> {
     let mut sorted: Vec<f64> = values.into_iter().filter(|value| !value.is_nan()).collect();
     sorted.sort_by(f64::total_cmp);

@@ -88,13 +88,10 @@ impl History {
             // A job whose lease has ended may have failed for good, and is then an ordinary dead letter.
             let is_replaced = job.receipt.is_none();
             self.note_dead_letters(is_replaced)?;
-            if repeated.is_some() && self.dead.remove(&holder).is_some() {
+            // Each payload must stay unique.
+            if let Some(Dead { id, .. }) = repeated.as_ref().and_then(|own| self.dead.remove(own)) {
                 require(!is_replaced, "equal pushes leave no dead letter")?;
-                self.leader.lua(&format!(
-                    "for key, value in kvdb.list({{prefix = 'q@queue:dead:'}}) do
-                        if value == '{holder}' then kvdb.delete(key) end
-                    end"
-                ));
+                self.leader.lua(&format!("kvdb.delete('q@queue:dead:{id}')"));
             }
             let is_gone = repeated.is_some() || !self.live.contains_key(&holder);
             require(is_gone, "at most one job per ID waits")?;
