@@ -34,6 +34,7 @@ mod query;
 
 pub mod build;
 mod change;
+pub mod erasure;
 mod verify;
 mod verify_cursor;
 

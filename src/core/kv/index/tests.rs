@@ -1,5 +1,6 @@
 //! Tests of indexes on the store in memory. Steps and trees are tiny here, so that few records reach every case.
 
+mod bounds;
 mod nested;
 mod oracle;
 mod rules;

@@ -6,6 +6,9 @@
 //! writes change one small row per level, and need no scan.
 //!
 //! Empty nodes are removed, and others are never merged: the depth is logarithmic in the number of insertions.
+//!
+//! A bound is the beginning of an entry, and outlives it. It is *stale* once no entry begins with it, and may then reveal a
+//! deleted value. Queries do not mind, so only an [erasure](super::erasure) renews it.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -118,6 +121,51 @@ impl Tree<'_> {
             }
         }
         Ok(())
+    }
+
+    /// The stale bounds in a row of this index's table.
+    pub(super) fn stale_bounds(
+        self,
+        txn: &impl Rows,
+        name: &[u8],
+        row: &[u8],
+    ) -> Result<Vec<Bytes>> {
+        let root = self.row(ROOT, SHAPE).name;
+        if name.len() != root.len() || name.last() != Some(&SHAPE) {
+            return Ok(Vec::new());
+        }
+        let mut stale = Vec::new();
+        for bound in encoding::decode_borrowed::<Shape<'_>>("index node", row)?.bounds {
+            if self.renewed(txn, bound)? != bound {
+                stale.push(Bytes::copy_from_slice(bound));
+            }
+        }
+        Ok(stale)
+    }
+
+    /// Renews a bound, if the tree still has it. The others of its node are renewed too, or the write would repeat them.
+    pub(super) fn renew_bound(self, txn: &mut impl Rows, bound: &[u8]) -> Result<()> {
+        for (node, _) in self.leaf_of(txn, bound)?.path {
+            let shape = node.shape()?;
+            if shape.bounds.contains(&bound) {
+                let renewed = shape.bounds.iter().map(|bound| self.renewed(txn, bound));
+                let renewed = renewed.collect::<Result<Vec<_>>>()?;
+                if renewed != shape.bounds {
+                    let shape =
+                        Shape { bounds: renewed.iter().map(|own| &**own).collect(), ..shape };
+                    txn.put_row(self.row(node.id, SHAPE), Some(encoding::encode(&shape)?.into()))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The shortest beginning of the next entry that is not below a bound. It separates the same entries as that bound.
+    fn renewed(self, txn: &impl Rows, bound: &[u8]) -> Result<Bytes> {
+        let end = prefix_end(&self.0.prefix()).unwrap_or_default();
+        let next = names(txn, bound, &end).next().ok_or_else(malformed)??;
+        let shared = bound.iter().zip(&next).take_while(|(a, b)| a == b).count();
+        Ok(next.slice(..bound.len().min(shared + 1)))
     }
 
     fn split_leaf(self, txn: &impl Rows, leaf: &Leaf) -> Result<Option<Half>> {
