@@ -88,6 +88,7 @@ operations: build setup-nextest ## Test backups, restores, moves and recovery un
 ifeq ($(SETUP)$(STEPS),)
 	@# Each seed of the mistakes runs every command many times, so a tenth as many are enough.
 	@KVDB_TEST_SIZE=$$((($(OPERATIONS_SEEDS) + 9) / 10)) $(NEXTEST) --test cluster --profile fuzz moves::mistakes
+	@$(NEXTEST) --test cluster --profile fuzz operator::erasure
 endif
 
 .PHONY: build-mutants

@@ -34,7 +34,7 @@ soak: build-bench ## Check that throughput, latency, memory and disk do not drif
 	@exec env KVDB_BIN=$(CARGO_TARGET_DIR)/$(BENCH_PROFILE)/kvdb $(BENCH) soak $(call comma_flag,MINUTES,minutes)
 
 .PHONY: scale
-scale: setup setup-release ## Replace a node, back up, scrub and restore with much data; as root. GIB=6 MEMORY=1024 (MiB per node, 0: no limit)
+scale: setup setup-release ## Replace a node, back up, scrub, compact and restore with much data; as root. GIB=6 MEMORY=1024 (MiB per node, 0: no limit)
 	@$(RELEASE_CARGO) build --locked --workspace --bin kvdb --bin scale --profile $(BENCH_PROFILE)
 	@exec env KVDB_BIN=$(CARGO_TARGET_DIR)/$(BENCH_PROFILE)/kvdb $(ISOLATED) $(CARGO_TARGET_DIR)/$(BENCH_PROFILE)/scale \
 		$(call comma_flag,GIB,gib) $(call comma_flag,MEMORY,memory-mib)

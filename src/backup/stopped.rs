@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use kvdb_core::error::Result;
+use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::store;
-use kvdb_replica::raft::applied_index;
+use kvdb_replica::raft::{applied_index, check_stopped_log};
 use kvdb_replica::storage::StoppedState;
 
 /// The data in a directory, every row of which was checked.
@@ -13,7 +13,7 @@ pub struct Checked {
     pub buckets: usize,
     /// Their keys.
     pub keys: u64,
-    /// The last log entry that it holds.
+    /// The last log entry that its state has applied. Its log may hold later ones.
     pub last: u64,
 }
 
@@ -22,9 +22,14 @@ pub fn is_data_of_node(directory: &Path) -> bool {
     StoppedState::is_at(directory)
 }
 
-/// Counts all rows, and changes nothing.
+/// Reads all that a start reads, and counts all rows. It changes nothing.
 pub fn verify_stopped(data: &Path) -> Result<Checked> {
     let stopped = StoppedState::open(data)?;
+    check_stopped_log(&stopped)?;
+    // The rows of such a node may match their totals, which differ from the other nodes'.
+    if let Some(why) = stopped.data().corruption()? {
+        return Err(Error::corrupt("state", format!("a scrub has found it damaged: {why}")));
+    }
     let view = stopped.view();
     store::verify(&*view)?;
     let buckets = store::buckets(&*view)?;

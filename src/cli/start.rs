@@ -15,6 +15,7 @@ use kvdb_core::mutant;
 use kvdb_http::start::{Server, runtime};
 use kvdb_node::config::{Config, LogFormat, Options, OwnId};
 use kvdb_node::node::{Environment, Force, Node};
+use kvdb_replica::storage::{inaccessible_file, with_real_paths};
 use tokio::runtime::Handle;
 use tokio::signal::unix::{Signal, SignalKind};
 use tracing_subscriber::EnvFilter;
@@ -116,7 +117,7 @@ async fn serve(
     raft: &Handle,
     set_filter: &SetFilter,
 ) -> Result<(), CliError> {
-    let failed = |error: Error| CliError::Other(error.to_string());
+    let failed = |error: Error| CliError::Other(explain(&error, config));
     let mut stop = Stop::listen()?;
     tokio::spawn(report_hangups(listen(SignalKind::hangup())?));
     let server = Server::open(config.clone(), force).await.map_err(failed)?;
@@ -167,6 +168,19 @@ async fn serve(
     node.shutdown().await.map_err(failed)?;
     tracing::info!("stopped");
     Ok(())
+}
+
+/// Describes an error of the node. The operating system's own errors name no file.
+fn explain(error: &Error, config: &Config) -> String {
+    let text = with_real_paths(&error.to_string());
+    match matches!(error, Error::Io(_)).then(|| inaccessible_file(config.data())).flatten() {
+        Some(file) => format!(
+            "{text}\nThis user may not read or write {}: give it the data directory, as with `chown -R USER {}`.",
+            file.display(),
+            config.data().display()
+        ),
+        None => text,
+    }
 }
 
 /// Starts over in this process, because another node may have joined with the allocated ID, on which every part of a node

@@ -5,8 +5,8 @@ use cluster_tests::launch::Launch;
 use cluster_tests::scale::{self, Plan};
 use cluster_tests::scenario::Scenario;
 
-/// Loads random values into three nodes. Then, under steady writes, it replaces a node, makes a backup, scrubs, restores and
-/// restarts, and compares the data with its own record.
+/// Loads random values into three nodes. Then, under steady writes, it replaces a node, makes a backup, scrubs, compacts,
+/// restores and restarts, and compares the data with its own record.
 ///
 /// KVDB_BIN names the binary. The data goes to TMPDIR, which needs about nine times its size.
 ///

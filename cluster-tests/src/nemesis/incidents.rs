@@ -10,6 +10,7 @@ use tokio::time::sleep;
 use super::{Evidence, Fault, Kind, Task, Testbed, background, membership, node, pick, requests};
 use crate::cluster::Cluster;
 use crate::lab::{CLIENT_PORT, Filter, HARNESS, Needs, Network, shell};
+use crate::launch::ADMIN_KEY;
 use crate::process;
 use crate::wait::{holds, poll};
 
@@ -35,7 +36,12 @@ macro_rules! incident {
 
 /// Each takes as long as a short history, so they run only if they are named.
 pub const INCIDENTS: &[Kind] = &[
-    incident!("rollback", "a voter starts from an old copy of its disk", Namespaces, rollback),
+    incident!(
+        "rollback",
+        "a follower, and then the leader, starts from an old copy of its disk",
+        Namespaces,
+        rollback
+    ),
     incident!("large-packets", "the leader's link drops large packets", Namespaces, large_packets),
     incident!("no-inodes", "the leader's disk has no inodes left", Disks, no_inodes),
     incident!("deleted-files", "a running node's files are deleted", Processes, deleted_files),
@@ -116,37 +122,60 @@ async fn replace_quarantined(
 }
 
 async fn rollback(testbed: &mut Testbed, leader: u64) -> Result<Evidence, String> {
-    let [restored, absent] =
-        testbed.cluster.others(leader).try_into().map_err(|_| "it needs three nodes")?;
+    let follower = testbed.cluster.others(leader).pop().ok_or("it needs three nodes")?;
+    let first = roll_back(testbed, leader, follower, leader).await?;
+    let leader = pick::leader(testbed).await?;
+    let follower = testbed.cluster.others(leader).pop().ok_or("it needs three nodes")?;
+    Ok(format!("{first}; {}", roll_back(testbed, leader, leader, follower).await?))
+}
+
+/// Leaves a write only on the node `ahead`, by putting the disk of `restored` back. One of the two is the leader.
+async fn roll_back(
+    testbed: &mut Testbed,
+    leader: u64,
+    restored: u64,
+    ahead: u64,
+) -> Result<Evidence, String> {
+    let mut others = testbed.cluster.others(restored);
+    others.retain(|id| *id != ahead);
+    let [absent] = others.try_into().map_err(|_| "it needs three nodes")?;
     // Only this fault's own write may be lost, so the workloads are kept out meanwhile.
     let mut filter = Filter::default();
     for id in testbed.cluster.ids() {
         filter.input(id, format!("ip saddr {HARNESS} tcp dport {CLIENT_PORT} counter drop"));
     }
-    let set = format!(
-        "{} set --url {} {BUCKET}",
-        process::binary().display(),
-        testbed.cluster.url(leader)
-    );
-    let set = |key: &str| background::command(Network::inside(leader, &format!("{set} {key} 1")));
+    let options = format!("--url {} --admin-key {ADMIN_KEY}", testbed.cluster.url(leader));
+    let kvdb = |line: &str| {
+        let line = format!("{} {line} {options}", process::binary().display());
+        background::command(Network::inside(leader, &line))
+    };
+    let lost = format!("lost-{restored}");
     let data = testbed.cluster.data(restored).display().to_string();
     filter.install()?;
     node::kill(testbed, &[absent]).await?;
-    set("kept").await?;
+    kvdb(&format!("set {BUCKET} kept 1")).await?;
     node::pause(testbed, &[restored]).await?;
     background::command(shell(&format!("cp -a {data} {data}.old"))).await?;
     node::resume(testbed, &[restored]);
-    set("lost").await?;
-    // A node records a commit with its next entry.
-    set("last").await?;
-    node::kill(testbed, &[leader, restored]).await?;
+    if restored == leader {
+        // The copy then lacks a term that this node has won.
+        for to in [ahead, leader] {
+            kvdb(&format!("cluster transfer {to}")).await?;
+        }
+    }
+    kvdb(&format!("set {BUCKET} {lost} 1")).await?;
+    // A node learns of a commit with the next entry, and records it with the one after that.
+    for _ in 0..2 {
+        kvdb(&format!("set {BUCKET} last 1")).await?;
+    }
+    node::kill(testbed, &[ahead, restored]).await?;
     filter.remove()?;
     testbed.cluster.wipe(restored);
     fs::rename(format!("{data}.old"), data).map_err(|error| error.to_string())?;
     node::start(testbed, &[restored, absent]).await?;
-    expect(&testbed.cluster, leader, ("GET", "lost", b""), 404).await?;
-    node::start(testbed, &[leader]).await?;
-    replace_quarantined(testbed, leader, "lost").await
+    expect(&testbed.cluster, ahead, ("GET", &lost, b""), 404).await?;
+    node::start(testbed, &[ahead]).await?;
+    replace_quarantined(testbed, ahead, &lost).await
 }
 
 async fn large_packets(testbed: &mut Testbed, leader: u64) -> Result<Evidence, String> {

@@ -63,6 +63,7 @@ pub async fn run(scenario: &Scenario, plan: &Plan) {
     site.replace_a_node().await;
     site.back_up().await;
     site.scrub().await;
+    site.compact().await;
     site.restore().await;
     site.restart_all().await;
     let writers = Arc::clone(&site.writers);

@@ -1,14 +1,17 @@
 //! The phases of the scale test after the initial load.
 
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use super::writers::compare;
-use super::{MIB, Site, memory, place};
+use super::{MIB, POLL, Site, memory, place};
 use crate::cluster::Cluster;
 use crate::launch::{ADMIN_KEY, CLUSTER_SECRET, Launch};
 use crate::process;
@@ -19,6 +22,21 @@ const PLAIN_COPY: &str = r#"mkdir "$1"; cd "$0"; for file in *; do tee "$1/$file
 
 fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path())
+}
+
+/// The size of all files below a directory. Those with several names count once.
+fn disk_bytes(directory: &Path) -> u64 {
+    let mut folders = vec![directory.to_owned()];
+    let mut files = BTreeMap::new();
+    while let Some(folder) = folders.pop() {
+        for path in entries(&folder) {
+            match path.metadata() {
+                Ok(found) if found.is_dir() => folders.push(path),
+                found => files.extend(found.map(|file| (file.ino(), file.len()))),
+            }
+        }
+    }
+    files.into_values().sum()
 }
 
 impl Site<'_> {
@@ -164,6 +182,30 @@ impl Site<'_> {
         self.begin("scrub");
         self.run(process::binary(), &["cluster", "check"]).await;
         self.end(&["scrub"]);
+    }
+
+    pub(super) async fn compact(&mut self) {
+        self.begin("compact");
+        let directories = self.cluster.ids().into_iter().map(|id| self.cluster.data(id).to_owned());
+        let directories: Vec<_> = directories.collect();
+        let sizes = move || Vec::from_iter(directories.iter().map(|own| disk_bytes(own)));
+        let before = sizes();
+        let (stop, stopped) = mpsc::channel::<()>();
+        let growth = std::thread::spawn(move || {
+            let mut most = 0;
+            while stopped.recv_timeout(POLL) == Err(RecvTimeoutError::Timeout) {
+                let grown =
+                    sizes().into_iter().zip(&before).map(|(now, own)| now.saturating_sub(*own));
+                most = grown.fold(most, u64::max);
+            }
+            most
+        });
+        self.run(process::binary(), &["cluster", "compact"]).await;
+        drop(stop);
+        let growth = growth.join().expect("the thread does not panic") as f64;
+        let share = growth / self.plan.bytes as f64;
+        self.scenario.figure("most space that a node added", format!("{share:.2} times the data"));
+        self.end(&[]);
     }
 
     pub(super) async fn restore(&mut self) {

@@ -38,7 +38,7 @@ pub(crate) async fn export(client: &Client, bucket: &str, is_quarantined: bool) 
         && client.status().await.is_ok_and(|own| own.applied_index < own.last_log_index)
     {
         note(
-            "warning: this node has not applied the end of its log, so the export may lack the last writes: see docs/guides/recovery.md",
+            "warning: this node has not applied the end of its log, so the export may lack the last writes",
         );
     }
     let no_export = || {

@@ -83,7 +83,7 @@ pub(super) async fn reset_time(client: &Client) -> Result<(), CliError> {
         print(text.as_bytes())?;
     }
     note(
-        "Keys, tokens, locks and delayed jobs that were written meanwhile keep their late deadlines: write them again, or delete them.",
+        "Keys, tokens, locks and delayed jobs that were written meanwhile keep their late deadlines. Keep this output: docs/guides/recovery.md shows how to find them by these times.",
     );
     match buckets.values().all(|own| own.failure.is_none()) {
         true => Ok(()),

@@ -54,6 +54,7 @@ pub use self::request::{BucketRequest, Maintenance, PlacingRequest, Request};
 pub use self::space::Allowed;
 pub use self::space::Gate;
 pub use self::triggers::{Firing, Origin};
+use kvdb_core::kv::index::erasure;
 use kvdb_core::kv::{Operation, Overlay, Response, hosts, token};
 
 /// Runs a request on top of an overlay, which must be trimmed to the context's view. The overlay comes back unchanged.
@@ -105,6 +106,9 @@ fn evaluate_as(cx: &mut Context<'_>, overlay: Overlay, is_rehearsal: bool) -> Ev
         BucketRequest::Step(step) => jobs::step(cx, txn, step).map(Ran::Step),
         BucketRequest::BuildIndex(time) => {
             time.measure(|| index::build_index(cx, txn)).map(Ran::Step)
+        }
+        BucketRequest::RenewBounds(bounds) => {
+            erasure::renew_bounds(txn, bounds).map(|()| Ran::Step(StepResult::Done))
         }
         BucketRequest::MigrateKey(call, time) => {
             time.measure(|| index::migrate_key(cx, txn, call)).map(Ran::Step)

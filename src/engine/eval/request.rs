@@ -53,6 +53,8 @@ pub enum BucketRequest {
     Step(Box<Step>),
     /// A step of building or deleting an index.
     BuildIndex(Arc<BatchTime>),
+    /// Renews stale bounds of counted indexes, for an erasure.
+    RenewBounds(Vec<bytes::Bytes>),
     /// Runs the script of a migration for its next key.
     MigrateKey(ScriptCall, Arc<BatchTime>),
     /// A change that the database makes by itself.

@@ -133,7 +133,7 @@ table! {
         /// Addresses that jobs and `kvdb.fetch` may reach, separated by commas: `public` for the internet, or addresses and
         /// networks, as in `public,10.1.0.0/16`. The same on every node. Default: none, nothing is sent.
         outbound_allow: Addresses, "KVDB_OUTBOUND_ALLOW", "CIDR,CIDR,…";
-        /// Memory for the state, in bytes: a cache of what was read, indexes, and changes that are not in a
+        /// Memory for the state, in bytes: a cache of rows, indexes, and changes that are not in a
         /// file yet. The changes are written to files when they take half of it. More memory makes reads of a
         /// large state cheaper. Default: an eighth of the memory of the machine or cgroup, from 64 MiB to 8 GiB.
         state_memory_bytes: usize, "KVDB_STATE_MEMORY_BYTES", "N", size;

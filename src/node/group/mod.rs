@@ -55,8 +55,8 @@ mod status;
 mod sweep;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use kvdb_core::kv::SharedView;
@@ -74,6 +74,7 @@ pub use crate::executor::Fetcher;
 pub use disk::DISK;
 pub(crate) use freshness::STATE_AGE_MAX;
 pub use integrity::Check;
+pub use kvdb_replica::raft::reject_old_identity;
 pub use kvdb_replica::raft::{Change, Commit, Kind};
 pub use leader::Leader;
 pub(crate) use leader::api_member;
@@ -84,7 +85,7 @@ pub use readiness::{DISKS_FULL, NoWrites};
 pub use readonly::{DryRun, ViewRun};
 pub use runner::{Next, Round, RunOn, Runner};
 pub use sender::describe_response;
-pub use start::{reject_lost_log, reject_old_identity};
+pub use start::reject_lost_log;
 
 /// A node's part in a Raft group. Cheap to clone.
 #[derive(Clone)]
@@ -117,7 +118,7 @@ struct Inner {
     /// The last check of the data.
     check: Sender<Option<Check>>,
     digests: Mutex<BTreeMap<u64, String>>,
-    quarantine: OnceLock<String>,
+    quarantine: quarantine::Quarantine,
     scrub_meter: Meter,
     /// Number of times that this node got a new copy of the data.
     renewals: AtomicU64,

@@ -61,8 +61,9 @@ impl NodeContext {
     /// Ends this node, whose process should exit with the reason.
     pub fn fail(&self, reason: &str) {
         if !self.is_shutting_down() {
+            let reason = kvdb_replica::storage::with_real_paths(reason);
             tracing::error!(target: "kvdb::node::start", reason, "this node cannot go on");
-            self.failure.send_replace(Some(reason.to_owned()));
+            self.failure.send_replace(Some(reason));
         }
     }
 

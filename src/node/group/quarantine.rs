@@ -2,57 +2,142 @@
 //!
 //! Its data may be the only copy of acknowledged writes. So Raft stops, but the process stays to serve exports and say why.
 
-use std::path::PathBuf;
-use std::time::Instant;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+use std::time::{Duration, Instant};
+
+use kvdb_core::kv::SharedView;
+use kvdb_replica::raft::WholeLog;
+use parking_lot::Mutex;
 
 use super::Group;
 use super::runner::Next;
 
+const LOG: &str = "kvdb::group::quarantine";
 /// A check of the files is followed by a pause of this many times its duration, up to the maximum.
-const PAUSE: (u32, std::time::Duration) = (50, std::time::Duration::from_secs(5));
+const PAUSE_FACTOR: u32 = 50;
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+
+/// The reason for a quarantine.
+#[derive(Clone, PartialEq, Eq)]
+enum Reason {
+    /// This is the evidence of another history.
+    Diverged(String),
+    /// A restart would not find this part of the data directory.
+    Lost(String),
+    FilesAreBack,
+}
+
+impl Reason {
+    fn describe(&self) -> String {
+        let rescue = "which may be the only copy of acknowledged writes: save it with `kvdb bucket export --quarantined`, and see \
+                      docs/guides/recovery.md";
+        match self {
+            Reason::Diverged(evidence) => format!(
+                "{evidence}, as after a rollback of a voter's disk. Do not delete its data, {rescue}"
+            ),
+            Reason::Lost(name) => format!(
+                "{name} was deleted, replaced or unmounted. A restart would lose its data, {rescue}"
+            ),
+            Reason::FilesAreBack => {
+                "its files were missing for a while, and are back: restart it".to_owned()
+            }
+        }
+    }
+}
+
+pub(super) struct Quarantine {
+    /// The data directory as the options name it, which is where a restart would look.
+    data: PathBuf,
+    reason: Mutex<Option<Reason>>,
+    /// The data to rescue, once Raft has stopped.
+    rescued: OnceLock<WholeLog>,
+}
+
+impl Quarantine {
+    pub(super) fn new(data: &Path) -> Self {
+        Quarantine { data: data.to_owned(), reason: Mutex::default(), rescued: OnceLock::new() }
+    }
+}
 
 impl Group {
     /// The reason why this node is quarantined, with the remedy.
-    pub fn quarantine(&self) -> Option<&String> {
-        self.0.quarantine.get()
+    pub fn quarantine(&self) -> Option<String> {
+        self.0.quarantine.reason.lock().as_ref().map(Reason::describe)
+    }
+
+    /// A view of this node's own data. In a quarantine, that includes the end of its log.
+    pub(crate) fn own_view(&self) -> SharedView {
+        self.0.quarantine.rescued.get().map_or_else(|| self.0.state.view(), |own| own.view.clone())
+    }
+
+    /// The last entry that the exports of a quarantined node include.
+    pub(crate) fn rescued_index(&self) -> Option<u64> {
+        self.0.quarantine.rescued.get().map(|own| own.index)
     }
 
     /// Quarantines this node because of this evidence of another history.
     pub async fn quarantine_diverged(&self, evidence: &str) {
-        self.begin_quarantine(&format!(
-            "{evidence}, as after a rollback of a voter's disk. Do not delete its data"
-        ))
-        .await;
+        self.set_quarantine(Reason::Diverged(evidence.to_owned())).await;
     }
 
-    async fn begin_quarantine(&self, why: &str) {
-        let why = format!(
-            "{why}, which may be the only copy of acknowledged writes: save it with `kvdb bucket export --quarantined`, and see \
-             docs/guides/recovery.md"
-        );
-        if self.0.quarantine.set(why.clone()).is_ok() {
-            tracing::error!(target: "kvdb::group::quarantine", why, "this node is quarantined");
-            self.set_corruption(Some(why));
-            self.0.state.stop_waiting();
-            // An error means that Raft has stopped already.
-            let _ = self.0.raft.shutdown().await;
+    /// Begins the quarantine, or changes its reason. Another history is final.
+    async fn set_quarantine(&self, reason: Reason) {
+        let why = reason.describe();
+        let before = {
+            let mut current = self.0.quarantine.reason.lock();
+            if matches!(*current, Some(Reason::Diverged(_))) || current.as_ref() == Some(&reason) {
+                return;
+            }
+            current.replace(reason)
+        };
+        tracing::error!(target: LOG, why, "this node is quarantined");
+        self.set_corruption(Some(why));
+        if before.is_some() {
+            return;
+        }
+        self.0.state.stop_waiting();
+        // An error means that Raft has stopped already.
+        let _ = self.0.raft.shutdown().await;
+        let group = self.clone();
+        let replay = move || WholeLog::replay(group.0.state.view(), &group.0.log);
+        match tokio::task::spawn_blocking(replay).await {
+            Ok(Ok(rescued)) => _ = self.0.quarantine.rescued.set(rescued),
+            Ok(Err(error)) => {
+                tracing::warn!(target: LOG, %error, "exports will lack the end of the log")
+            }
+            // The runtime ends.
+            Err(_) => {}
         }
     }
 
-    /// Quarantines this node if a restart would not find its data.
+    /// Quarantines this node if a restart would not find its data, and tells when it would again.
     pub(super) async fn check_files(&self) -> Next {
         let (group, begun) = (self.clone(), Instant::now());
-        let lost = move || -> Option<PathBuf> {
-            let find = || group.0.log.lost_file().or_else(|| group.0.state.lost_file());
+        let lost = move || {
+            let find = || {
+                let in_state = group.0.state.lost_file(&group.0.quarantine.data);
+                in_state.or_else(|| group.0.log.lost_file())
+            };
             // A file that the node itself has just given up is not on the second list.
-            find().filter(|first| find().as_ref() == Some(first))
+            find().map(|first| (find().as_ref() == Some(&first)).then_some(first))
         };
-        if let Ok(Some(path)) = tokio::task::spawn_blocking(lost).await {
-            // The status is public, so it does not have the whole path.
-            let root = self.0.state.directory().with_file_name("");
-            let name = path.strip_prefix(root).unwrap_or(&path).display();
-            self.begin_quarantine(&format!("{name} in its data directory was deleted, replaced or unmounted. A restart would lose its data")).await;
+        match tokio::task::spawn_blocking(lost).await {
+            Ok(Some(Some(path))) => self.set_quarantine(Reason::Lost(self.name_of(&path))).await,
+            Ok(None) if self.quarantine().is_some() || self.0.state.is_frozen() => {
+                self.set_quarantine(Reason::FilesAreBack).await;
+            }
+            _ => {}
         }
-        Next::NotBefore((begun.elapsed() * PAUSE.0).min(PAUSE.1))
+        Next::NotBefore((begun.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX))
+    }
+
+    /// Names a part of the data directory. The status is public, so it does not have the whole path.
+    fn name_of(&self, path: &Path) -> String {
+        let root = self.0.state.directory().with_file_name("");
+        match path.strip_prefix(root).unwrap_or(path).to_string_lossy() {
+            name if name.is_empty() => "its data directory".to_owned(),
+            name => format!("{name} in its data directory"),
+        }
     }
 }

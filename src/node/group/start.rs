@@ -12,7 +12,7 @@ use kvdb_engine::eval::{self, Stats};
 use kvdb_engine::script;
 use kvdb_replica::peer::{Connector, MemberInfo};
 use kvdb_replica::raft::{
-    LogStore, Proposer, RaftGroup, SharedQuery, StateMachine, Timing, applied_index,
+    LogStore, Proposer, RaftGroup, SharedQuery, StateMachine, Timing, applied_index, check_log,
     question_spacing,
 };
 use kvdb_replica::storage::{DataDir, Identity, Pace, State, Tuning};
@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::disk::Disk;
+use super::quarantine::Quarantine;
 use super::readiness::{RETRY, Signs, keep_ready_term};
 use super::runner::{Next, RunOn, Runner};
 use super::sender::Sender;
@@ -99,7 +100,7 @@ impl Group {
             disk: Disk::new(config),
             check: watch::Sender::new(None),
             digests: Mutex::default(),
-            quarantine: Default::default(),
+            quarantine: Quarantine::new(config.data()),
             scrub_meter: Meter::default(),
             renewals: AtomicU64::new(0),
             damage,
@@ -211,29 +212,14 @@ impl Group {
     }
 }
 
-/// Refuses an identity from before this node joined its cluster, as from an old copy: only a member writes a log.
-pub fn reject_old_identity(identity: &Identity, log: &LogStore) -> Result<()> {
-    if identity.cluster_id.is_none() && !identity.founding && !log.is_empty()? {
-        let detail = "it names no cluster, and the log is that of a member: an old copy?";
-        return Err(Error::corrupt("IDENTITY", detail));
-    }
-    Ok(())
-}
-
-/// Refuses a state whose log is gone. The log had the node's votes, too: without them it could vote twice in a term.
+/// Refuses a state whose log is gone.
 pub fn reject_lost_log(state: &State, log: &LogStore) -> Result<()> {
-    let applied = applied_index(&*state.view())?;
-    if applied > 0 && log.is_empty()? {
-        let detail = format!("it is empty, and the state is that after entry {applied}");
-        return Err(Error::corrupt("raft log", detail));
-    }
-    Ok(())
+    kvdb_replica::raft::reject_lost_log(applied_index(&*state.view())?, log)
 }
 
 fn open_log(data: &DataDir, state: &State, identity: &Identity) -> Result<LogStore> {
     let log = LogStore::open(&data.log())?;
-    reject_lost_log(state, &log)?;
-    reject_old_identity(identity, &log)?;
+    check_log(&log, applied_index(&*state.view())?, identity)?;
     Ok(log)
 }
 

@@ -8,17 +8,32 @@ use std::time::{Duration, Instant};
 
 use kvdb_core::api::maintenance::{Compact, Compaction};
 use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::{expiry, store, transaction};
 use kvdb_replica::peer::MemberInfo;
-use kvdb_replica::storage::run_blocking;
+use kvdb_replica::storage::{run_blocking, with_real_paths};
 
 use super::Node;
 use super::peer_messages::COMPACT;
+use super::remnants::{self, DroppedIndexes};
 
-/// Maximum wait for other work that needs the old values.
+/// Maximum wait for other work that needs the old values, while that work makes no progress.
 const WAIT_MAX: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(200);
 const READERS: &str = "an export, a backup, a scrub or a snapshot that still reads old values";
+const BASE: &str = "an unfinished base of the backup, which has old values: repair --backup-to, or use --ignore-backup";
+const BACKUP: &str = "the backup to copy the log: run `kvdb backup create` now, or repair --backup-to, or use --ignore-backup";
+
+/// Other work that a compaction waits for.
+struct Pending {
+    what: &'static str,
+    /// Any bytes that change with its progress.
+    position: Vec<u8>,
+}
+
+impl Pending {
+    fn unless(is_done: bool, what: &'static str) -> Option<Self> {
+        (!is_done).then_some(Pending { what, position: Vec::new() })
+    }
+}
 
 impl Node {
     /// Has all members begin a compaction; only on the leader.
@@ -52,7 +67,8 @@ impl Node {
         });
         let run = Run { node: self.clone(), index };
         let work = async move {
-            let failure = run.erase(options).await.err().map(|error| error.to_string());
+            let failure =
+                run.erase(options).await.err().map(|error| with_real_paths(&error.to_string()));
             tracing::info!(target: "kvdb::node::compaction", index, failure, "a compaction has ended");
             run.report(None, failure)
         };
@@ -68,62 +84,40 @@ struct Run {
 
 impl Run {
     async fn erase(&self, Compact { ignore_backup }: Compact) -> Result<()> {
-        let (node, group) = (&self.node, self.node.group());
+        let group = self.node.group();
         if group.quarantine().is_some() {
             return Err(Error::Conflict("it is quarantined: replace it".to_owned()));
         }
-        let (raft, state, (_, now)) =
-            (group.raft(), group.state(), group.linearizable_view().await?);
-        self.wait("the removal of expired keys", || self.is_swept(now)).await?;
-        let (segments, last) = group.log().begin_erasure().await?;
-        self.wait(READERS, {
-            let test = state.views_are_current();
-            move || Ok(test())
-        })
-        .await?;
+        self.remove_remnants().await?;
+        let last = run_blocking(|| remnants::last_entry_with_data(group))?;
+        let segments = group.log().begin_erasure(last).await?;
+        let views_are_current = group.state().views_are_current();
+        self.wait(|| Ok((!views_are_current()).then(|| self.readers()))).await?;
         self.rewrite_tables().await?;
-        let has_last = |id| raft.acknowledged_by(id) >= Some(last);
-        self.wait("the members to catch up", || {
-            Ok(*raft.applied_index().borrow() >= last && raft.followers().into_keys().all(has_last))
-        })
-        .await?;
-        let backup = "the backup to copy the log: run `kvdb backup create` now, or repair --backup-to, or use --ignore-backup";
-        self.wait(backup, || {
-            let fetched = raft
-                .members()
-                .into_iter()
-                .filter_map(|own| node.report_of(own.id)?.fetched_index)
-                .max();
-            let is_needed =
-                fetched.is_some_and(|index| (raft.status().purged_index..last).contains(&index));
-            Ok(ignore_backup || !is_needed && !raft.holds_log(last))
-        })
-        .await?;
-        let mut old: Vec<PathBuf> =
-            run_blocking(|| state.tables_on_disk())?.into_iter().chain(segments).collect();
-        let mut remove_gone = || {
-            let used = state.tables()?;
-            old.retain(|path| !used.contains_key(path) && !matches!(path.try_exists(), Ok(false)));
-            Ok(old.is_empty())
-        };
-        run_blocking(&mut remove_gone)?;
-        raft.purge(last).await?;
-        self.wait(READERS, remove_gone).await
+        self.wait_for_copies(last, ignore_backup).await?;
+        self.delete_old_files(segments, last, ignore_backup).await
     }
 
-    fn is_swept(&self, now: u64) -> Result<bool> {
-        let view = self.node.group().state().view();
-        for (id, meta) in store::buckets(&*view)? {
-            // A later time would never be swept completely in a busy bucket.
-            let then = kvdb_core::kv::BucketMeta { now, ..meta };
-            if then.counts.expiring > 0
-                && then.placement().is_serving()
-                && expiry::has_backlog(&transaction::in_any_state(view.clone(), id, &then, now))?
-            {
-                return Ok(false);
-            }
+    /// Waits until no row has anything of the deleted data. The commands that remove such rows name them, so they come first.
+    async fn remove_remnants(&self) -> Result<()> {
+        let group = self.node.group();
+        let (_, now) = group.linearizable_view().await?;
+        self.wait(|| {
+            let next = remnants::next_expired_row(&group.state().view(), now)?;
+            Ok(next.map(|position| Pending { what: "the removal of expired keys", position }))
+        })
+        .await?;
+        for (bucket, bounds) in run_blocking(|| remnants::stale_bounds(&group.state().view()))? {
+            self.report(Some("cleans the counted indexes".to_owned()), None)?;
+            self.node.renew_bounds(bucket, bounds).await?;
         }
-        Ok(true)
+        let (view, _) = group.linearizable_view().await?;
+        let mut dropped = run_blocking(move || DroppedIndexes::of(&view))?;
+        self.wait(|| {
+            let next = dropped.next_rows(&group.state().view())?;
+            Ok(next.map(|position| Pending { what: "the removal of dropped indexes", position }))
+        })
+        .await
     }
 
     async fn rewrite_tables(&self) -> Result<()> {
@@ -131,26 +125,86 @@ impl Run {
         let old = run_blocking(|| state.flush().and_then(|()| state.tables()))?;
         let mut work = tokio::task::spawn_blocking(move || group.state().rewrite());
         loop {
-            let has_ended = tokio::time::timeout(5 * POLL, &mut work).await.is_ok();
+            let result = tokio::time::timeout(5 * POLL, &mut work).await;
             let left: u64 =
                 run_blocking(|| state.tables())?.keys().filter_map(|path| old.get(path)).sum();
             self.report(Some(format!("rewrites its files, {} MiB left", left >> 20)), None)?;
-            match (has_ended, left) {
-                (true, 0) => return Ok(()),
-                (true, _) => {
-                    return Err(Error::Io(
-                        "some files could not be rewritten: check the disk's free space".to_owned(),
-                    ));
-                }
-                (false, _) => {}
+            if let Ok(result) = result {
+                result.map_err(|error| Error::Internal(format!("rewriting files: {error}")))??;
+                return match left {
+                    0 => Ok(()),
+                    _ => Err(Error::Io("RocksDB has left some of its files unchanged".to_owned())),
+                };
             }
         }
     }
 
-    async fn wait(&self, what: &str, mut is_done: impl FnMut() -> Result<bool>) -> Result<()> {
+    /// Waits until the other members and the backup have the log up to an entry.
+    async fn wait_for_copies(&self, last: u64, ignore_backup: bool) -> Result<()> {
+        let raft = self.node.group().raft();
+        self.wait(|| {
+            let have_last =
+                raft.followers().into_keys().all(|id| raft.acknowledged_by(id) >= Some(last));
+            Ok(Pending::unless(have_last, "the members to catch up"))
+        })
+        .await?;
+        self.wait(|| {
+            let members = raft.members().into_iter();
+            let fetched =
+                members.filter_map(|own| self.node.report_of(own.id)?.fetched_index).max();
+            let is_needed =
+                fetched.is_some_and(|index| (raft.status().purged_index..last).contains(&index));
+            Ok(Pending::unless(ignore_backup || !is_needed && !raft.holds_log(last), BACKUP))
+        })
+        .await
+    }
+
+    /// Purges the log, and waits until these segments and all table files that are not in use are gone.
+    async fn delete_old_files(
+        &self,
+        segments: Vec<PathBuf>,
+        last: u64,
+        ignore_backup: bool,
+    ) -> Result<()> {
+        let group = self.node.group();
+        let mut old = run_blocking(|| group.state().tables_on_disk())?;
+        old.extend(segments);
+        let mut remaining = || {
+            if ignore_backup && self.node.progress_of_base_with(&old).is_some() {
+                self.node.delete_unfinished_base();
+            }
+            let used = group.state().tables()?;
+            old.retain(|path| !used.contains_key(path) && !matches!(path.try_exists(), Ok(false)));
+            Ok(match self.node.progress_of_base_with(&old) {
+                Some(progress) => {
+                    Some(Pending { what: BASE, position: progress.to_be_bytes().into() })
+                }
+                None => (!old.is_empty()).then(|| self.readers()),
+            })
+        };
+        run_blocking(&mut remaining)?;
+        group.raft().purge(last).await?;
+        self.wait(remaining).await
+    }
+
+    fn readers(&self) -> Pending {
+        let tasks = self.node.progress().into_iter();
+        Pending {
+            what: READERS,
+            position: tasks.flat_map(|task| task.done_bytes.to_be_bytes()).collect(),
+        }
+    }
+
+    async fn wait(&self, mut pending: impl FnMut() -> Result<Option<Pending>>) -> Result<()> {
         let begun = Instant::now();
-        while !run_blocking(&mut is_done)? {
-            if begun.elapsed() > WAIT_MAX {
+        let mut advanced_at = begun;
+        let mut last_position = Vec::new();
+        while let Some(Pending { what, position }) = run_blocking(&mut pending)? {
+            if position != last_position {
+                advanced_at = Instant::now();
+                last_position = position;
+            }
+            if advanced_at.elapsed() > WAIT_MAX {
                 return Err(Error::Conflict(format!(
                     "it has waited {} s for {what}",
                     WAIT_MAX.as_secs()

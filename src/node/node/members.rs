@@ -66,6 +66,7 @@ impl Node {
             version: Some(env!("CARGO_PKG_VERSION").to_owned()),
             last_log_index: Some(self.group().raft().status().last_log_index),
             leads: Some(leads),
+            log_end_as_leader: self.group().raft().log_end_as_leader(),
             commits_nothing: self
                 .check_commits()
                 .err()
@@ -137,6 +138,7 @@ pub(super) async fn poll_all(node: &Node) {
 async fn poll(node: &Node, member: &MemberInfo) -> Option<(NodeId, LastResponse)> {
     let peers = &node.0.host.peers;
     let acknowledged = node.group().raft().acknowledged_by(member.id);
+    let check_log_end = node.group().raft().log_end_check();
     let asked = async {
         if member.id == node.0.host.identity.node_id {
             return Some(node.about());
@@ -156,6 +158,9 @@ async fn poll(node: &Node, member: &MemberInfo) -> Option<(NodeId, LastResponse)
     let mut about = tokio::time::timeout(node.group().raft().with_distance(ASK_TIMEOUT), asked)
         .await
         .ok()??;
+    if let Some(end) = about.log_end_as_leader {
+        check_log_end(member.id, end);
+    }
     let (at, last) = (Instant::now(), about.last_log_index);
     if !about.condition.is_reported {
         about.condition = node.measure_condition(member).await;

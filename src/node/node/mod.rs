@@ -24,6 +24,7 @@ mod peer_api;
 mod peer_messages;
 mod quorum;
 mod recovery;
+mod remnants;
 mod resync;
 mod stall;
 mod start;

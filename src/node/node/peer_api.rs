@@ -15,6 +15,7 @@
 //! | `/peer/about` | a member | how are you? |
 //! | `/peer/disk` | the leader | how much space is on your disk? |
 //! | `/peer/compact` | the leader | erase deleted values from your files |
+//! | `/peer/renew-bounds` | a follower | erase deleted values from these bounds of a counted index |
 //! | `/peer/ticket` | a follower | let this client's credential survive a redirect |
 //! | `/peer/http` | a follower | run this client's request |
 //! | `/peer/forward` | a follower | run this stream of clients' requests |
@@ -36,8 +37,8 @@ use kvdb_replica::peer::{
 use serde::de::DeserializeOwned;
 
 use super::peer_messages::{
-    ABOUT, ADOPT, CLOCK, COMPACT, DRAW, Hello, JOIN, MOVED, RAISE, TICKET, TicketRequest,
-    TicketResponse, VOTE,
+    ABOUT, ADOPT, CLOCK, COMPACT, DRAW, Hello, JOIN, MOVED, RAISE, RENEW_BOUNDS, TICKET,
+    TicketRequest, TicketResponse, VOTE,
 };
 use super::{Node, address, join, own_id};
 use crate::group::{DISK, READ_INDEX, ReadIndex};
@@ -57,6 +58,7 @@ pub(super) fn routes(node: Node) -> Router {
         .route(ABOUT, post(about))
         .route(DISK, post(disk))
         .route(COMPACT, post(compact))
+        .route(RENEW_BOUNDS, post(renew_bounds))
         .route(TICKET, post(ticket))
         .route("/peer/tick", post(tick))
         .route("/peer/http", post(forwarded))
@@ -166,6 +168,11 @@ async fn compact(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> P
     let (index, options) = node.decode_from_member(&headers, &body)?;
     node.begin_own_compaction(index, options);
     encode_response(Ok(()))
+}
+
+async fn renew_bounds(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> PeerResponse {
+    let (bucket, bounds) = node.decode_from_member(&headers, &body)?;
+    encode_response(node.renew_own_bounds(bucket, bounds).await)
 }
 
 async fn disk(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> PeerResponse {

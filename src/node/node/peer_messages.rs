@@ -9,6 +9,7 @@ use kvdb_core::error::Failure;
 use kvdb_core::kv::{BucketName, Credential};
 use kvdb_core::progress::Progress;
 use kvdb_replica::peer::{NodeId, WireError};
+use kvdb_replica::raft::wire::LogId;
 use serde::{Deserialize, Serialize};
 
 use super::backup_record::BackupRecord;
@@ -31,6 +32,8 @@ pub(super) const VOTE: &str = "/peer/vote";
 pub(super) const ABOUT: &str = "/peer/about";
 /// Has a member erase deleted values from its files.
 pub(super) const COMPACT: &str = "/peer/compact";
+/// Asks the leader to renew stale bounds of a counted index.
+pub(super) const RENEW_BOUNDS: &str = "/peer/renew-bounds";
 /// Asks the leader for a ticket.
 pub(super) const TICKET: &str = "/peer/ticket";
 
@@ -57,6 +60,8 @@ pub(super) struct About {
     pub(super) last_log_index: Option<u64>,
     /// True if it leads.
     pub(super) leads: Option<bool>,
+    /// The term in which it leads, with the index of its last entry.
+    pub(super) log_end_as_leader: Option<LogId>,
     /// The reason why it can commit nothing, if it leads.
     pub(super) commits_nothing: Option<String>,
     /// The typical time of a sync of its log, in milliseconds.

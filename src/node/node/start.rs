@@ -55,7 +55,7 @@ impl Node {
         clients: Handle,
         environment: Environment,
     ) -> Result<Self> {
-        let data = DataDir::open(config.data())?;
+        let data = DataDir::open(config.data())?.pinned()?;
         let node_id = own_id::choose(&data, config).await?;
         let stored_identity = Arc::new(StoredIdentity::open(data, node_id)?);
         let stored = stored_identity.get();

@@ -30,7 +30,7 @@ impl Node {
             term: status.term,
             last_log_index: status.last_log_index,
             committed_index: status.committed_index,
-            applied_index: status.applied_index,
+            applied_index: self.group().rescued_index().unwrap_or(status.applied_index),
             snapshot_index: status.snapshot_index,
             purged_index: status.purged_index,
             has_quorum: Some(writes.is_ok()),

@@ -5,6 +5,9 @@
 //!
 //! Terms never fall along a log, so two log IDs can contradict each other. A leader must name the place at which its entries follow
 //! this node's, which reveals any contradiction. A snapshot has no entries, so the state records where the last terms began.
+//!
+//! A leader that starts from an old copy wins its earlier terms again, and reuses their IDs. Three more signs reveal that: it sends
+//! another command under a known ID, its log ends before an applied ID, or it leads an earlier term than it has led before.
 
 use kvdb_core::error::Result;
 use kvdb_core::kv::store::cluster_version;
@@ -14,7 +17,9 @@ use kvdb_core::{encoding, version};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::wire::{LogId, Vote};
+use super::log::LogStore;
+use super::types::NodeId;
+use super::wire::{AppendEntriesRequest, LogId, Vote};
 
 /// The row with the entries on both sides of each change of term. It sorts after all that a backup copies.
 const TERM_CHANGES: &[u8] = b"\xffterms";
@@ -60,7 +65,6 @@ impl Divergence {
         };
         // The vote is read last, because a leader that has been replaced may lack later commits.
         let why = match (entries.find(contradicts), own_vote()) {
-            _ if mutant::is(Mutant::DivergenceIgnored) => None,
             (Some(LogId { term, index }), Some(vote)) if leader.term >= vote.term => {
                 Some(format!("has entry {index} of term {term}"))
             }
@@ -74,20 +78,76 @@ impl Divergence {
             _ => None,
         };
         if let Some(why) = why {
-            let LogId { term, index } = own;
-            let why = format!(
-                "it has applied entry {index} of term {term}, but node {} {why}",
-                leader.node
-            );
-            self.found.send_modify(|found| _ = found.get_or_insert(why));
+            self.report(own, leader.node, &why);
         }
         self.found.borrow().is_none()
+    }
+
+    /// Compares a leader's entries with those that this node has already. A leader rarely sends these again.
+    pub(super) fn compare_commands(
+        &self,
+        request: &AppendEntriesRequest,
+        log: &LogStore,
+    ) -> Result<()> {
+        if let Some(id) = log.first_differing(&request.entries)?
+            && log.vote().is_some_and(|own| request.vote.term >= own.term)
+        {
+            self.report(id, request.vote.node, "has another command there");
+        }
+        Ok(())
+    }
+
+    /// Returns true if this node has applied entries of a later term, which the same leader has won. Such a message is either
+    /// delayed or from an old copy, and must not depose its sender: this node could then win, and its history would be kept.
+    pub(super) fn is_from_earlier_term(&self, leader: Vote, own_vote: Option<Vote>) -> bool {
+        own_vote.is_some_and(|own| own.node == leader.node)
+            && self.applied.lock().is_some_and(|applied| applied.term > leader.term)
+    }
+
+    /// Compares the end of a leader's log, which is of its own term, with this node's applied entry and vote before it asked.
+    pub(super) fn compare_end(&self, applied: LogId, own_vote: Vote, leader: NodeId, end: LogId) {
+        if own_vote.node != leader {
+            return;
+        }
+        if applied.term > end.term {
+            self.report(applied, leader, &format!("has gone back to term {}", end.term));
+        } else if applied.term == end.term && applied.index > end.index {
+            self.report(
+                applied,
+                leader,
+                &format!("leads that term, and its log ends at entry {}", end.index),
+            );
+        }
+    }
+
+    fn report(&self, LogId { term, index }: LogId, leader: NodeId, why: &str) {
+        if !mutant::is(Mutant::DivergenceIgnored) {
+            let why = format!("it has entry {index} of term {term}, but node {leader} {why}");
+            self.found.send_modify(|found| _ = found.get_or_insert(why));
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_leader_that_has_lost_its_own_entries_is_evidence() {
+        let id = |term, index| LogId { term, index };
+        for (applied, voted_for, end, is_evidence) in [
+            (id(4, 28), 1, id(4, 9), true),
+            (id(4, 28), 1, id(2, 99), true),
+            (id(4, 9), 1, id(4, 9), false),
+            (id(3, 8), 1, id(4, 9), false),
+            // This leader has been replaced, and does not know it yet.
+            (id(4, 28), 2, id(3, 9), false),
+        ] {
+            let node = Divergence::default();
+            node.compare_end(applied, Vote { term: 4, node: voted_for, committed: true }, 1, end);
+            assert_eq!(node.found.borrow().is_some(), is_evidence, "{applied:?}, {end:?}");
+        }
+    }
 
     #[test]
     fn the_changes_of_term_reveal_exactly_the_entries_that_a_log_lacks() {

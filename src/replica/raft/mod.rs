@@ -40,6 +40,8 @@
 //! | [`applied`] | the position up to which the state is applied, stored in the state |
 //! | [`scrub_markers`] | log positions at which all members compare their state |
 //! | [`divergence`] | notices a leader that lacks an applied entry |
+//! | [`unapplied`] | the state together with the end of the log, for the rescue of a quarantined node |
+//! | [`start_checks`] | checks that the log, the state and the identity belong together |
 //! | [`replacement`] | replaces the state of a damaged member |
 //! | [`compaction`] | decides when to take a snapshot, and how much of the log to keep |
 //! | [`feed`] | passes applied commands on to watches and live queries |
@@ -81,12 +83,14 @@ mod shared_query;
 #[cfg(test)]
 #[cfg(target_os = "linux")]
 mod simulation;
+mod start_checks;
 mod state_machine;
 mod status;
 #[cfg(test)]
 mod testing;
 mod timing;
 pub mod types;
+mod unapplied;
 mod vitals;
 pub mod wire;
 
@@ -106,6 +110,8 @@ pub use replay::{Replay, apply_log, found_alone};
 pub use replication::CHECKPOINT;
 pub use round_trips::PING_AGE_MAX;
 pub use shared_query::SharedQuery;
+pub use start_checks::{check_log, check_stopped_log, reject_lost_log, reject_old_identity};
 pub use state_machine::{BeforeVersion, Marked, StateMachine};
 pub use status::{Leadership, RaftStatus};
 pub use timing::Timing;
+pub use unapplied::WholeLog;

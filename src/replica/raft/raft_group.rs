@@ -36,6 +36,7 @@ use super::status::{
 };
 use super::timing::Timing;
 use super::types::{LogId, NodeId, Peer, Raft};
+use super::wire;
 use crate::peer::{Addresses, Connector, PeerIdentity};
 use crate::storage::Pace;
 
@@ -183,6 +184,25 @@ impl RaftGroup {
     /// Reports the evidence that this node has applied an entry which the leader lacks.
     pub fn divergence(&self) -> watch::Receiver<Option<String>> {
         self.state_machine.divergence.found.subscribe()
+    }
+
+    /// The term in which this node leads, with the index of its last entry.
+    pub fn log_end_as_leader(&self) -> Option<wire::LogId> {
+        // The news of a change of leadership may be late, but the log's term is not.
+        let term = self.leadership.borrow().own_term.filter(|own| self.log.term() == Ok(*own))?;
+        Some(wire::LogId { term, index: *self.log.appended().borrow() })
+    }
+
+    /// Returns a check for the [end of a leader's log](RaftGroup::log_end_as_leader), which must be requested after this call.
+    pub fn log_end_check(&self) -> impl FnOnce(NodeId, wire::LogId) {
+        let divergence = &self.state_machine.divergence;
+        let applied = *divergence.applied.lock();
+        let vote = self.log.vote();
+        move |leader, end| {
+            if let Some((applied, vote)) = applied.zip(vote) {
+                divergence.compare_end(applied, vote, leader, end);
+            }
+        }
     }
 
     /// Stops leading in favour of a voter, even one that lacks the last entries, and stays out of the election.

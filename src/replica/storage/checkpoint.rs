@@ -15,7 +15,9 @@ use parking_lot::Mutex;
 use super::arriving::needed_at;
 use super::db::Db;
 use super::directory::sync_parent;
+use super::ownership::is_lost;
 use super::pace::{Pace, Paced};
+use super::paths::is_same;
 use super::threads::run_blocking;
 use super::view::SnapshotView;
 
@@ -23,12 +25,14 @@ use super::view::SnapshotView;
 #[derive(Debug)]
 pub struct Checkpoint {
     path: PathBuf,
+    /// Tells the directory from another that has taken its name.
+    directory: Option<fs::Metadata>,
 }
 
 impl Checkpoint {
     /// Takes over an existing directory.
     pub fn adopt(path: PathBuf) -> Self {
-        Checkpoint { path }
+        Checkpoint { directory: path.metadata().ok(), path }
     }
 
     /// The directory.
@@ -127,7 +131,9 @@ impl Drop for StopOnDrop {
 
 impl Drop for Checkpoint {
     fn drop(&mut self) {
-        // This fails if the directory was moved, or if the process deletes its files anyway. Both are fine.
-        let _ = run_blocking(|| fs::remove_dir_all(&self.path));
+        let is_other = |found| self.directory.as_ref().is_some_and(|own| !is_same(own, &found));
+        // The next start deletes what this fails to.
+        let remove = || is_lost(&self.path, is_other) || fs::remove_dir_all(&self.path).is_ok();
+        run_blocking(remove);
     }
 }

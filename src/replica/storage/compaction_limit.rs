@@ -21,8 +21,8 @@ const LEVEL_0_FILES_FEW: u64 = 2;
 /// RocksDB's usual sizes: of the first level below level 0, and of a file.
 pub(super) const LEVEL_BYTES: u64 = 256 << 20;
 const FILE_BYTES: u64 = 64 << 20;
-/// RocksDB's usual limit for the bytes of a compaction, in files.
-const COMPACTION_FILES: u64 = 25;
+/// RocksDB's usual limit for the bytes of a compaction.
+pub(super) const USUAL_COMPACTION_BYTES: u64 = 25 * FILE_BYTES;
 /// The two levels may have `1 / FREE_SHARE` of the free space. The rest is for pending flushes and the Raft log.
 const FREE_SHARE: u64 = 2;
 /// They may always have this many steps. RocksDB leaves up to one step in them, so a write could otherwise wait for a
@@ -118,7 +118,7 @@ fn set_options(
 ) -> Result<(), rocksdb::Error> {
     let (files, level, file, most) = match step {
         Some(bytes) => (LEVEL_0_FILES_FEW, bytes / 2, bytes / 4, bytes),
-        None => (LEVEL_0_FILES, level_bytes, FILE_BYTES, COMPACTION_FILES * FILE_BYTES),
+        None => (LEVEL_0_FILES, level_bytes, FILE_BYTES, USUAL_COMPACTION_BYTES),
     };
     let options = [
         ("level0_file_num_compaction_trigger", files),
@@ -222,7 +222,7 @@ mod tests {
         let db = behind(&dir);
         write(&db, 1);
         std::fs::rename(db.path(), dir.path().join("gone")).unwrap();
-        db.flush().unwrap_err();
+        db.rocks().flush().unwrap_err();
         assert!(holds(&db, 0), "the error is older than the backlog");
         let (done, result) = std::sync::mpsc::channel();
         scope(|threads| {

@@ -1,6 +1,5 @@
 //! A RocksDB database: its options, its errors, and its deletion.
 
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
@@ -10,16 +9,17 @@ use kvdb_core::error::{Error, MAKE_SPACE, Result};
 use kvdb_core::kv::Table;
 use parking_lot::Mutex;
 use rocksdb::perf::{PerfStatsLevel, set_perf_stats};
-use rocksdb::properties::{ACTUAL_DELAYED_WRITE_RATE, BACKGROUND_ERRORS, IS_WRITE_STOPPED};
+use rocksdb::properties::{ACTUAL_DELAYED_WRITE_RATE, IS_WRITE_STOPPED};
 use rocksdb::{
-    BlockBasedIndexType, BlockBasedOptions, Cache, CompactOptions, DBCompressionType, ErrorKind,
-    LruCacheOptions, Options, WriteBatch, WriteBufferManager, WriteOptions,
+    BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, ErrorKind, LruCacheOptions,
+    Options, WriteBatch, WriteBufferManager, WriteOptions,
 };
 
 use super::absence_filter::AbsenceFilter;
 use super::compaction_limit::{CompactionLimit, LEVEL_0_FILES, LEVEL_BYTES};
 use super::full_disk::{RESUME_TIME_MAX, SpaceWaits, is_stuck};
 use super::gaps::{Gaps, ScanWork};
+use super::ownership::Ownership;
 use super::read_time::{ReadTime, note_miss};
 use super::row_cache::{self, RowCache};
 use super::space::Space;
@@ -48,10 +48,6 @@ const TABLES_MAX: usize = 8;
 const ROW_CACHE_SHARE: usize = 12;
 /// Size of a table's filter relative to the table: about ten bits per row, if a row has 60 bytes.
 const TABLE_FILTER_RATIO: f64 = 0.02;
-/// A deleted range is reclaimed at once if it has `1 / RECLAIM_SHARE` of the bytes that are rewritten for it.
-const RECLAIM_SHARE: u64 = 4;
-/// Maximum number of deleted ranges to remember, for [`Db::reclaim`].
-const REMOVED_MAX: usize = 1024;
 /// Maximum number of open files of a database, unless the process has files to spare.
 const OPEN_FILES_MAX: usize = 512;
 /// A database opens at most `1 / FILES_SHARE` of the files that the process may have open. There can be several: one
@@ -124,8 +120,7 @@ pub(super) struct Db {
     pub(super) filters: [AbsenceFilter; 2],
     pub(super) read_time: ReadTime,
     path: PathBuf,
-    /// Tells the directory from a copy that has taken its place.
-    pub(super) inode: Option<u64>,
+    pub(super) ownership: Ownership,
     /// True if RocksDB made the last writes wait.
     was_waiting: AtomicBool,
     pub(super) compaction_limit: CompactionLimit,
@@ -133,11 +128,11 @@ pub(super) struct Db {
     /// True once another database has replaced this one.
     deletes_on_drop: AtomicBool,
     /// Deleted ranges that still take space on disk.
-    removed: Mutex<Vec<Range>>,
+    pub(super) removed: Mutex<Vec<Range>>,
 }
 
 /// The keys from the first one up to, but not including, the second one.
-type Range = (Vec<u8>, Vec<u8>);
+pub(super) type Range = (Vec<u8>, Vec<u8>);
 
 impl Db {
     /// Opens an existing database. The check is needed because RocksDB would create an empty one if the files
@@ -173,7 +168,7 @@ impl Db {
             filters: [Table::Idempotency, Table::Key].map(AbsenceFilter::new),
             read_time: ReadTime::default(),
             path: path.to_owned(),
-            inode: path.metadata().ok().map(|found| found.ino()),
+            ownership: Ownership::of(path),
             was_waiting: AtomicBool::new(false),
             compaction_limit: CompactionLimit::new(tuning.level_bytes()),
             space_waits: SpaceWaits::default(),
@@ -283,6 +278,9 @@ impl Db {
     /// A stopped RocksDB still queues a requested flush, which then occupies its background thread for a second. And it
     /// resumes only once that thread is idle. So a caller that retries a flush would keep it stopped for ever.
     pub(super) fn check_running(&self) -> Result<()> {
+        if self.ownership.is_frozen() {
+            return Err(Error::Io("state: its files were deleted or replaced".to_owned()));
+        }
         let mut options = WriteOptions::default();
         options.disable_wal(true);
         options.set_no_slowdown(true);
@@ -292,14 +290,40 @@ impl Db {
         }
     }
 
+    /// Returns true if the path leads to this database's files. Otherwise it never writes or deletes a file again.
+    pub(super) fn check_ownership(&self) -> bool {
+        let holds = self.ownership.holds(&self.path);
+        if !holds && !self.ownership.is_frozen.swap(true, Ordering::Relaxed) {
+            // Only a database that is open for reading rejects this, and that deletes nothing.
+            let _ = self.rocks().disable_file_deletions();
+            self.rocks().cancel_all_background_work(false);
+        }
+        holds
+    }
+
+    /// Fails unless files may be written now. RocksDB also writes one for each change of its options.
+    pub(super) fn check_writable(&self) -> Result<()> {
+        self.check_ownership();
+        self.check_running()
+    }
+
+    /// Returns true if the options may be changed. Unlike a flush, that is possible while RocksDB is stopped by a full disk.
+    pub(super) fn may_set_options(&self) -> bool {
+        self.check_ownership() && !self.ownership.is_frozen()
+    }
+
     /// Writes all changes to disk.
     pub(super) fn flush(&self) -> Result<()> {
-        self.check_running()?;
+        self.check_writable()?;
         self.rocks().flush().map_err(storage_error)
     }
 
     /// Writes all changes to disk, and ends compactions, also those that wait for space. There are none from then on.
     pub(super) fn close(&self) -> Result<()> {
+        if !self.may_set_options() {
+            self.rocks().cancel_all_background_work(true);
+            return Ok(());
+        }
         // Otherwise a flush waits for a compaction while level 0 has many files. A failure here only delays the flush.
         let _ = self.rocks().set_options(&[("disable_auto_compactions", "true")]);
         let flushed = self.flush();
@@ -317,65 +341,6 @@ impl Db {
         &self.path
     }
 
-    /// Remembers a deleted range, so that its space can be reclaimed. If there are too many, the others are left to
-    /// RocksDB, as small ones are.
-    pub(super) fn remember_removed(&self, range: Range) {
-        let mut removed = self.removed.lock();
-        if removed.len() < REMOVED_MAX {
-            removed.push(range);
-        }
-    }
-
-    /// Reclaims the space of one deleted range, which can take long. That of a small one is left to RocksDB, which reclaims it
-    /// when it rewrites the files for another reason. Returns false if there is no range.
-    pub(super) fn reclaim(&self) -> bool {
-        let range = self.removed.lock().pop_if(|_| self.check_running().is_ok());
-        let Some((start, end)) = range else { return false };
-        if self.is_worth_rewriting(&start, &end) {
-            self.compact_range(Some(&start), Some(&end));
-        }
-        true
-    }
-
-    fn compact_range(&self, first: Option<&[u8]>, last: Option<&[u8]>) {
-        let mut options = CompactOptions::default();
-        options.set_exclusive_manual_compaction(false);
-        self.rocks().compact_range_opt(first, last, &options);
-    }
-
-    /// Returns true if a deleted range has a good part of the files that contain it. Where small buckets come and go, the disk
-    /// would else be busy with rewriting large files all the time.
-    fn is_worth_rewriting(&self, start: &[u8], end: &[u8]) -> bool {
-        let range = rocksdb::Range::new(start, end);
-        let deleted: u64 = self.rocks().get_approximate_sizes(&[range]).iter().sum();
-        let Ok(files) = self.rocks().live_files() else { return false };
-        let files = files.iter().filter(|file| {
-            file.start_key.as_ref().is_some_and(|first| first.as_slice() < end)
-                && file.end_key.as_ref().is_some_and(|last| last.as_slice() >= start)
-        });
-        deleted > 0 && deleted * RECLAIM_SHARE >= files.map(|file| file.size as u64).sum()
-    }
-
-    /// Writes out all changes and removes deleted rows from the files. If that runs out of space, a later call may succeed.
-    pub(super) fn compact(&self) -> Result<()> {
-        // A manual compaction returns no error.
-        let errors = || self.rocks().property_int_value(BACKGROUND_ERRORS).map_err(storage_error);
-        self.flush()?;
-        let errors_before = errors()?;
-        self.compact_range(None, None);
-        if errors()? == errors_before {
-            return Ok(());
-        }
-        // RocksDB now rejects large compactions, even those that would write nothing, until the input of the last one that it
-        // started fits the disk. So this starts a tiny one, for the empty key, which no row has.
-        self.flush()?;
-        let mut options = WriteOptions::default();
-        options.disable_wal(true);
-        self.rocks().delete_opt([], &options).map_err(storage_error)?;
-        self.compact_range(Some(&[]), Some(&[]));
-        Err(Error::DiskFull(MAKE_SPACE))
-    }
-
     /// Removes the directory once nobody uses the database any more.
     pub(super) fn delete_on_drop(&self) {
         self.deletes_on_drop.store(true, Ordering::Relaxed);
@@ -384,6 +349,8 @@ impl Db {
 
 impl Drop for Db {
     fn drop(&mut self) {
+        // RocksDB would do this by itself, but without checking whose directory it writes to. The log has all that fails here.
+        let _ = self.flush();
         self.rocks = None;
         if self.deletes_on_drop.load(Ordering::Relaxed)
             && let Err(error) = std::fs::remove_dir_all(&self.path)
@@ -413,7 +380,7 @@ fn options(tuning: Tuning, memory: &Memory) -> Options {
     // Evict the blocks of files that a compaction has replaced. They would fill a large cache, however small the state is.
     // With the hint, the search for each row of a sorted batch starts where the last one ended, not at the top of the skip list.
     let options = Options::default().get_options_from_string(
-        "uncache_aggressiveness=10000;memtable_insert_with_hint_prefix_extractor=capped:1",
+        "avoid_flush_during_shutdown=true;uncache_aggressiveness=10000;memtable_insert_with_hint_prefix_extractor=capped:1",
     );
     let mut options = options.expect("an option of the linked RocksDB");
     options.set_block_based_table_factory(&table);

@@ -10,6 +10,7 @@ use kvdb_core::version::{self, FIRST};
 use serde::{Deserialize, Serialize};
 
 use super::kept_tables::KEPT;
+use super::paths::pin;
 
 /// The layout of `IDENTITY` with a cluster's version in it. Binaries of version 1 refuse such a directory by name: they
 /// could not read what the log and the state may hold from then on.
@@ -46,8 +47,8 @@ fn first_version() -> u32 {
 #[derive(Debug)]
 pub struct DataDir {
     root: PathBuf,
-    /// The operating system releases the lock when the process ends, even if it crashes.
-    _lock: File,
+    /// The operating system releases the lock when the process ends, even if it crashes. A copy may lack the file.
+    _lock: Option<File>,
 }
 
 impl DataDir {
@@ -70,7 +71,7 @@ impl DataDir {
             }
             Err(TryLockError::Error(error)) => return Err(error.into()),
         }
-        let dir = DataDir { root: root.to_owned(), _lock: lock };
+        let dir = DataDir { root: root.to_owned(), _lock: Some(lock) };
         for scratch in [dir.snapshots(), dir.incoming()] {
             fs::create_dir_all(&scratch)?;
             for entry in fs::read_dir(&scratch)? {
@@ -84,6 +85,27 @@ impl DataDir {
         fs::create_dir_all(dir.log())?;
         fs::create_dir_all(dir.state())?;
         Ok(dir)
+    }
+
+    /// Locks the directory of a stopped node, and changes nothing in it.
+    pub(super) fn open_read_only(root: &Path) -> Result<Self> {
+        let lock = match File::open(root.join("LOCK")) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            lock => Some(lock?),
+        };
+        match lock.as_ref().map_or(Ok(()), File::try_lock) {
+            Ok(()) => Ok(DataDir { root: root.to_owned(), _lock: lock }),
+            Err(TryLockError::WouldBlock) => Err(Error::Conflict(
+                "a node runs on this directory: stop it, or check all nodes by `kvdb cluster check`"
+                    .to_owned(),
+            )),
+            Err(TryLockError::Error(error)) => Err(error.into()),
+        }
+    }
+
+    /// From now on, all paths lead to this directory, even if another one takes its name.
+    pub fn pinned(self) -> Result<Self> {
+        Ok(DataDir { root: pin(&self.root)?, ..self })
     }
 
     /// The directory of the Raft log.

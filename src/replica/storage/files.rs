@@ -1,25 +1,17 @@
 //! The files of the state: whether a restart would find them, and which of them are obsolete.
 
 use std::collections::BTreeMap;
-use std::fs::{self, Metadata};
+use std::fs;
 use std::io::ErrorKind;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use kvdb_core::error::Result;
-use rocksdb::{BottommostLevelCompaction, CompactOptions};
 
 use super::db::storage_error;
 use super::kept_tables::is_table;
+use super::ownership::is_lost;
+use super::paths::is_same;
 use super::state::State;
-
-/// Returns true if a file is missing or differs. Any other error proves nothing.
-pub(crate) fn is_lost(path: &Path, differs: impl FnOnce(Metadata) -> bool) -> bool {
-    match fs::metadata(path) {
-        Ok(found) => differs(found),
-        Err(error) => matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory),
-    }
-}
 
 impl State {
     /// The table files in use, with their sizes.
@@ -31,10 +23,20 @@ impl State {
             .collect())
     }
 
-    /// Returns a file that a restart needs and would not find. One that RocksDB is just replacing may be returned once.
-    pub fn lost_file(&self) -> Option<PathBuf> {
+    /// Returns true if the state has stopped writing, because its path has led to other files.
+    pub fn is_frozen(&self) -> bool {
+        self.db().ownership.is_frozen()
+    }
+
+    /// Returns a file that a restart in the directory `data` needs and would not find. One that RocksDB is just replacing may be
+    /// returned once.
+    pub fn lost_file(&self, data: &Path) -> Option<PathBuf> {
         let (db, root) = (self.db(), self.directory().parent()?);
-        if is_lost(db.path(), |found| db.inode.is_some_and(|own| own != found.ino())) {
+        let is_own = db.check_ownership();
+        if is_lost(data, |found| root.metadata().is_ok_and(|own| !is_same(&own, &found))) {
+            return Some(root.to_owned());
+        }
+        if !is_own {
             return Some(db.path().to_owned());
         }
         let manifest = fs::read_to_string(db.path().join("CURRENT")).unwrap_or_default();
@@ -56,12 +58,9 @@ impl State {
         }
     }
 
-    /// Rewrites all table files. RocksDB reports no failure, so the caller compares [`State::tables`].
-    pub fn rewrite(&self) {
-        let mut options = CompactOptions::default();
-        options.set_exclusive_manual_compaction(false);
-        options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
-        self.db().rocks().compact_range_opt(None::<&[u8]>, None::<&[u8]>, &options);
+    /// Rewrites all table files, so that none has a deleted row or its name.
+    pub fn rewrite(&self) -> Result<()> {
+        self.db().rewrite()
     }
 
     /// All table files in the node's directories, including those of checkpoints.

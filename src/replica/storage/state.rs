@@ -93,7 +93,7 @@ impl State {
             .property_int_value(rocksdb::properties::LIVE_SST_FILES_SIZE)
             .map_err(storage_error)?;
         let fills = is_wanted && bytes < Some(self.tuning.memory_bytes as u64 / EXPANSION);
-        if db.row_cache.is_eager.swap(fills, Ordering::Relaxed) == fills {
+        if db.row_cache.is_eager.swap(fills, Ordering::Relaxed) == fills || !db.may_set_options() {
             return Ok(());
         }
         let option = format!(
@@ -116,7 +116,7 @@ impl State {
         let path = self.snapshots.join(format!("checkpoint-{number}"));
         let db = self.db();
         db.wait_for_space(|| {
-            db.check_running()?;
+            db.check_writable()?;
             rocksdb::checkpoint::Checkpoint::new(db.rocks())
                 .and_then(|checkpoint| checkpoint.create_checkpoint(&path))
                 .map_err(storage_error)
@@ -157,6 +157,9 @@ impl State {
     /// compaction might not fit into the disk's `free` bytes.
     pub fn limit_compactions(&self, bytes: Option<u64>, free: u64) -> Result<()> {
         let db = self.db();
+        if !db.may_set_options() {
+            return Ok(());
+        }
         // The compactions that run at once share the space.
         let bytes = bytes.map(|all| all / u64::from(super::threads::compaction_threads()));
         db.compaction_limit.set(db.rocks(), bytes, free).map_err(storage_error)
@@ -509,8 +512,8 @@ mod tests {
             batch.commit().unwrap();
             let mut in_memory = rocksdb::ReadOptions::default();
             in_memory.set_read_tier(rocksdb::ReadTier::BlockCache);
-            for step in [|own: &State| own.flush().unwrap(), State::rewrite] {
-                step(&state);
+            for step in [State::flush, State::rewrite] {
+                step(&state).unwrap();
                 assert_eq!(state.db().rocks().get_opt("key", &in_memory).is_ok(), is_wanted);
             }
         }

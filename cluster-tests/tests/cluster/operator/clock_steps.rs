@@ -57,7 +57,7 @@ impl Site {
         .await;
     }
 
-    async fn restart_all(&mut self, while_stopped: impl FnOnce()) {
+    pub(super) async fn restart_all(&mut self, while_stopped: impl FnOnce()) {
         for id in self.cluster.ids() {
             self.cluster.stop(id).await;
         }
@@ -86,7 +86,7 @@ async fn check(event: Event, nodes: u64) {
     let has_pause = matches!(event, Event::Suspension | Event::Pause);
     set_days(&all, if has_pause { -10 } else { 0 });
     let cluster = Cluster::launch_at(&Launch::of(nodes), scenario.dir().join("logs"), places);
-    let mut site = Site { cluster, scenario };
+    let mut site = Site { cluster, scenario, bucket_key: None };
     site.cluster.ready().await;
     site.cluster.create_bucket(1, "shop", "").await;
     site.ok("bucket create --id vault --private --secret-key s");

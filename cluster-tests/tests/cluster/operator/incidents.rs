@@ -5,7 +5,7 @@ use cluster_tests::lab::{Isolation, Lab};
 use super::*;
 
 impl Site {
-    async fn check_quarantine(&self, id: u64, key: &str) {
+    pub(super) async fn check_quarantine(&self, id: u64, key: &str) {
         self.until_served(id, "/-/cluster", &format!("node {id} is quarantined")).await;
         for (method, path) in [
             ("GET", "/readyz"),
@@ -121,7 +121,7 @@ async fn a_bucket_returns_from_the_future() {
     let launch = Launch::of(1);
     let cluster =
         Cluster::launch_at(&launch, scenario.dir().join("logs"), vec![lab.place(1).unwrap()]);
-    let mut site = Site { cluster, scenario };
+    let mut site = Site { cluster, scenario, bucket_key: None };
     site.cluster.ready().await;
     site.cluster.create_bucket(1, "shop", "").await;
     site.ok("set shop day 1 --ttl 1d");

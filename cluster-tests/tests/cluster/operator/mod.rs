@@ -1,12 +1,16 @@
 //! Operators' procedures and mistakes that the operations campaign does not draw.
 
 mod clock_steps;
+mod directories;
+mod erased_places;
 mod erasure;
+mod file_contents;
 mod imports;
 mod incidents;
 mod long_backups;
 mod nodes;
 mod restores;
+mod rolled_back_leader;
 mod stores;
 
 use std::path::PathBuf;
@@ -26,6 +30,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 struct Site {
     cluster: Cluster,
     scenario: Scenario,
+    /// The key that commands give for `shop`, once it has one.
+    bucket_key: Option<&'static str>,
 }
 
 impl Site {
@@ -34,7 +40,7 @@ impl Site {
     }
 
     async fn launch(scenario: Scenario, launch: Launch) -> Self {
-        let site = Site { cluster: launch.start(&scenario).await, scenario };
+        let site = Site { cluster: launch.start(&scenario).await, scenario, bucket_key: None };
         site.cluster.create_bucket(1, "shop", "").await;
         site.ok("set shop apples 3");
         site
@@ -91,6 +97,7 @@ impl Cli for Site {
     fn kvdb(&self, line: &str) -> Command {
         let mut command = self.cluster.kvdb(line);
         command.current_dir(self.scenario.dir()).env("TMPDIR", self.scenario.dir());
+        command.envs(self.bucket_key.map(|key| ("KVDB_KEY", key)));
         command
     }
 }

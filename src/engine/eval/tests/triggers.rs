@@ -166,6 +166,7 @@ fn writer_of(kind: &BucketRequest) -> Option<&'static str> {
         | B::RevokeClusterToken(_)
         | B::ChangeJobs(_)
         | B::BuildIndex(_)
+        | B::RenewBounds(_)
         | B::RaiseRevision(..)
         | B::RecordRevision
         | B::Maintenance(M::Tick { .. } | M::RaiseVersion(_) | M::NoteClockDoubt) => return None,

@@ -26,6 +26,13 @@ impl Node {
         self.0.stored_identity.data.unfinished_base()
     }
 
+    /// If one of these files belongs to an unfinished base, returns a number that grows with that base's progress.
+    pub(in crate::node) fn progress_of_base_with(&self, files: &[PathBuf]) -> Option<u64> {
+        let directory = self.base_directory();
+        let size = || directory.join(PROGRESS).metadata().map_or(0, |file| file.len());
+        files.iter().any(|file| file.starts_with(&directory)).then(size)
+    }
+
     /// Deletes the checkpoint of an unfinished base.
     pub(in crate::node) fn delete_unfinished_base(&self) {
         let directory = self.base_directory();

@@ -110,6 +110,11 @@ impl Backup {
         access(self.node.0.backup.lock().get_or_insert_default())
     }
 
+    /// Returns true if the files in the data directory may be those of a copy, which must not change.
+    fn is_quarantined(&self) -> bool {
+        self.node.group().quarantine().is_some()
+    }
+
     fn is_responsible(&self) -> bool {
         let node = &self.node;
         let has_option = |id| {
@@ -126,6 +131,9 @@ impl Backup {
     }
 
     async fn write(&self, writer: &mut Option<Writer>) -> Next {
+        if self.is_quarantined() {
+            return Next::Interval;
+        }
         let is_responsible = self.is_responsible();
         let continues =
             self.has_unfinished_base() && self.node.is_ready() && self.node.check_writes().is_ok();
@@ -237,6 +245,9 @@ impl Backup {
 
     /// Updates the hold on the log. Saves the record from time to time, and at once after the first success.
     async fn save(&self, saved: &mut Option<(Instant, bool)>) -> Next {
+        if self.is_quarantined() {
+            return Next::Interval;
+        }
         self.update_hold();
         self.prunable_before();
         let (text, has_worked) =

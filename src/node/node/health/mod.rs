@@ -53,7 +53,7 @@ impl Node {
         let warnings = self.0.warnings.lock().clone();
         Condition {
             is_reported: true,
-            quarantine: group.quarantine().cloned(),
+            quarantine: group.quarantine(),
             is_receiving: Some(raft.is_receiving()),
             peer_certificate_ends: kvdb_replica::metrics::certificate_ends().remove("peers"),
             is_stopping: self.is_stopping(),

@@ -23,8 +23,8 @@ pub(super) type FrameStart = (u64, [u8; FRAME_HEADER_BYTES]);
 pub(super) struct LogContents {
     /// The last frame that was synced.
     pub(super) last_frame: Option<FrameStart>,
-    /// True if the next frame must begin a new file.
-    pub(super) erases: bool,
+    /// Set if the next frame must begin a new file, to the index whose purge deletes the earlier files.
+    erases: Option<u64>,
     pub(super) head: Head,
     pub(super) entries: Entries,
     /// Oldest first.
@@ -61,7 +61,7 @@ pub(in crate::raft) struct Batch {
     pub(super) new_segment: Option<(u64, Head)>,
     pub(super) callbacks: Vec<IOFlushed>,
     pub(super) has_callbacks: bool,
-    /// If the earlier files must not be used again, the last index of the log.
+    /// If the earlier files must not be used again, the last index that is only in them.
     pub(super) erases: Option<u64>,
     newest: Option<u64>,
     /// Entries up to this index are purged once the frame is on disk.
@@ -73,7 +73,7 @@ impl LogContents {
     pub(super) fn new(options: Options) -> Self {
         LogContents {
             last_frame: None,
-            erases: false,
+            erases: None,
             head: Head::default(),
             entries: Entries::new(options.cache_bytes as u64),
             segments: Vec::new(),
@@ -124,6 +124,16 @@ impl LogContents {
         let purged = self.head.purged.filter(|purged| purged.index + 1 >= next);
         let last = before.and_then(|before| self.entries.log_id(before)).or(purged);
         self.add_record(Record::Truncate(last))
+    }
+
+    /// Begins a new file with copies of the entries after an index. They are truncated and added again in one frame, so a
+    /// crash leaves the same log either way.
+    pub(super) fn erase_through(&mut self, index: u64) -> Result<()> {
+        let later = self.read_entries(index + 1, u64::MAX, u64::MAX)?;
+        self.truncate(index + 1)?;
+        self.append(later.into_iter())?;
+        self.erases = Some(index);
+        Ok(())
     }
 
     /// Refuses an entry that does not follow the last one. An empty log takes any entry.
@@ -243,8 +253,7 @@ impl LogContents {
         }
         let next = frame::begin(std::mem::take(&mut self.buffer));
         let frame = std::mem::replace(&mut self.frame, next);
-        let erases =
-            std::mem::take(&mut self.erases).then(|| self.head.last.map_or(0, |last| last.index));
+        let erases = self.erases.take();
         let new_segment = (erases.is_some() || self.needs_new_segment(frame.len()))
             .then_some((self.end, self.head_before_frame));
         let start_bytes = if new_segment.is_some() { SEGMENT_START_BYTES } else { 0 };
@@ -284,8 +293,9 @@ impl LogContents {
             newest.newest = newest.newest.max(batch.newest);
         }
         if batch.erases.is_some() {
-            // A truncated entry beyond the end would keep its segment until the log has grown that far.
-            self.segments.iter_mut().for_each(|own| own.newest = own.newest.min(batch.erases));
+            // Later entries were truncated or copied, and must not keep the earlier segments.
+            let earlier = self.segments.iter_mut().rev().skip(1);
+            earlier.for_each(|own| own.newest = own.newest.min(batch.erases));
         }
         if batch.end > batch.position {
             self.last_frame = batch.frame.first_chunk().map(|header| (batch.position, *header));

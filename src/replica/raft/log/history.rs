@@ -65,6 +65,24 @@ impl LogStore {
         })
     }
 
+    /// Returns the first of these entries for which the log has another command under the same ID.
+    pub(in crate::raft) fn first_differing(&self, entries: &[Entry]) -> Result<Option<LogId>> {
+        let is_command = |entry: &Entry| matches!(entry.body, Body::Command(_));
+        let last = self.read(|log| Ok(log.head.last.map(|last| last.index)))?;
+        for entry in entries.iter().take_while(|entry| Some(entry.log_id.index) <= last) {
+            let index = entry.log_id.index;
+            let own = self.read(|log| log.read_entries(index, index + 1, 0))?;
+            if own.first().is_some_and(|own| {
+                own.log_id == entry.log_id
+                    && (is_command(own) || is_command(entry))
+                    && own.body != entry.body
+            }) {
+                return Ok(Some(entry.log_id));
+            }
+        }
+        Ok(None)
+    }
+
     /// Returns true if the log has this entry. If the entry was applied, then all earlier entries of the log
     /// were too.
     pub fn holds(&self, entry: LogId) -> Result<bool> {

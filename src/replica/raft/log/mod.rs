@@ -62,6 +62,7 @@ mod history;
 #[cfg(test)]
 pub(super) mod lossy_disk;
 mod raft_storage;
+mod read_only_disk;
 mod recovery;
 mod segment;
 mod shared;

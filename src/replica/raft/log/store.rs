@@ -14,6 +14,7 @@ use tokio::sync::watch;
 
 use super::contents::{FrameStart, LogContents};
 use super::disk::{Disk, SystemDisk};
+use super::read_only_disk::ReadOnlyDisk;
 use super::segment::SegmentDir;
 use super::shared::{SharedLog, closed};
 use super::synced_position::SyncedPosition;
@@ -64,7 +65,12 @@ impl LogStore {
         Ok(store)
     }
 
-    /// The same on any disk. The caller runs the writer.
+    /// Reads a log as [`LogStore::open`] does, but changes no file. The result can only be read.
+    pub(in crate::raft) fn open_read_only(dir: &Path) -> Result<LogStore> {
+        LogStore::open_on(Arc::new(ReadOnlyDisk), dir, Options::default()).map(|(store, _)| store)
+    }
+
+    /// Opens the log on any disk. The caller runs the writer.
     pub(in crate::raft) fn open_on(
         disk: Arc<dyn Disk>,
         dir: &Path,
@@ -114,15 +120,13 @@ impl LogStore {
             .map(|own| own.path.clone())
     }
 
-    /// Continues the log in a new file. Returns the earlier files, and the index whose purge deletes them.
-    pub async fn begin_erasure(&self) -> Result<(Vec<PathBuf>, u64)> {
-        let old = self.write(|log| {
-            log.erases = true;
-            Ok(log.segments())
-        })?;
+    /// Continues the log in a new file, which begins with the entries after an index. Returns the earlier files, which a purge
+    /// up to that index deletes.
+    pub async fn begin_erasure(&self, through: u64) -> Result<Vec<PathBuf>> {
+        let erase = |log: &mut LogContents| log.erase_through(through).map(|()| log.segments());
+        let old = run_blocking(|| self.write(erase))?;
         self.sync().await?;
-        let last = self.read(|log| Ok(log.head.last.map_or(0, |last| last.index)))?;
-        Ok((old.into_iter().map(|segment| segment.path).collect(), last))
+        Ok(old.into_iter().map(|segment| segment.path).collect())
     }
 
     /// Syncs and closes the log, even if others still hold handles: every later call on any of them fails.
@@ -148,6 +152,11 @@ impl LogStore {
 
     pub(in crate::raft) fn vote(&self) -> Option<wire::Vote> {
         self.read(|log| Ok(log.head.vote)).ok().flatten()
+    }
+
+    /// The index of the last purged entry; 0 if there is none.
+    pub(in crate::raft) fn purged_index(&self) -> Result<u64> {
+        self.read(|log| Ok(log.head.purged.map_or(0, |purged| purged.index)))
     }
 
     /// Returns true if nothing was ever written: no vote, no entry. Then this node is new.

@@ -17,14 +17,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use futures::{FutureExt, Stream, StreamExt};
+use futures::{FutureExt, Stream, StreamExt, TryStreamExt};
 use kvdb_core::encoding;
 use kvdb_core::version::FIRST;
 use openraft::errors::{ReplicationClosed, StreamingError};
 use openraft::network::{Backoff, RPCOption, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, VoteRequest,
-    VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    VoteRequest, VoteResponse,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -253,6 +253,25 @@ impl PeerClient {
     }
 }
 
+/// Takes the victory out of a later vote for this node itself. Only a node that has started from an old copy hears of one, and
+/// openraft would lead that term again without an election. It must win a new term instead, which reveals its lost entries.
+fn unconfirmed(mut later: Vote, own: NodeId) -> Vote {
+    later.committed &= later.leader_id.voted_for != own;
+    later
+}
+
+fn without_own_victory(
+    response: AppendResult<TypeConfig>,
+    own: NodeId,
+) -> AppendResult<TypeConfig> {
+    match response {
+        Err(AppendError::HigherVote(later)) => {
+            Err(AppendError::HigherVote(unconfirmed(later, own)))
+        }
+        response => response,
+    }
+}
+
 impl RaftNetworkV2<TypeConfig> for PeerClient {
     type SnapshotData = Arc<Checkpoint>;
 
@@ -266,7 +285,8 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         }
         // openraft waits for a heartbeat's response indefinitely.
         let response = tokio::time::timeout(APPEND_TIMEOUT, self.send_heartbeat(request)).await;
-        response.map_err(|_| unreachable("a heartbeat is overdue"))?
+        let response = response.map_err(|_| unreachable("a heartbeat is overdue"))??;
+        Ok(without_own_victory(response, self.context.connector.identity.node_id))
     }
 
     fn stream_append<'s, S>(
@@ -307,7 +327,11 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
                 Err(error) => Err(error),
             };
             match opened {
-                Ok(body) => Ok(in_flight.responses(body).boxed()),
+                Ok(body) => {
+                    let own = self.context.connector.identity.node_id;
+                    let responses = in_flight.responses(body);
+                    Ok(responses.map_ok(move |response| without_own_victory(response, own)).boxed())
+                }
                 Err(error) => {
                     self.refused_at = Some(Instant::now());
                     Err(error)
@@ -369,7 +393,11 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             let answer: wire::SnapshotResponse =
                 encoding::decode("snapshot answer", &bytes).map_err(unreachable)?;
             transfer.finish();
-            Ok(answer.into())
+            let mut answer = SnapshotResponse::from(answer);
+            if answer.vote > vote {
+                answer.vote = unconfirmed(answer.vote, self.context.connector.identity.node_id);
+            }
+            Ok(answer)
         };
         tokio::select! {
             answer = send => answer.map_err(|error: RpcError| error.into()),

@@ -113,6 +113,9 @@ impl Server {
         leader: wire::Vote,
         entries: impl Iterator<Item = wire::LogId>,
     ) -> Result<()> {
+        if self.divergence.is_from_earlier_term(leader, self.log.vote()) {
+            return Err(Error::Conflict("the sender has led a later term".to_owned()));
+        }
         match self.divergence.admits(leader, entries, || self.log.vote()) {
             true => Ok(()),
             false => Err(Error::Conflict("this node has another history".to_owned())),
@@ -120,6 +123,7 @@ impl Server {
     }
 
     fn checked(&self, request: wire::AppendEntriesRequest) -> Result<wire::AppendEntriesRequest> {
+        self.divergence.compare_commands(&request, &self.log)?;
         let entries =
             request.prev_log_id.into_iter().chain(request.entries.iter().map(|entry| entry.log_id));
         self.check_history(request.vote, entries).map(|()| request)

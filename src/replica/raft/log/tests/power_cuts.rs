@@ -39,7 +39,7 @@ async fn change(
             entries.truncate(place + 1);
             store.truncate_after(Some(id)).await.unwrap();
             if random.bool() {
-                return store.begin_erasure().await.is_ok();
+                return store.begin_erasure(random.u64(..=id.index)).await.is_ok();
             }
         }
         _ => {}

@@ -1,0 +1,44 @@
+//! Checks that the parts of a data directory belong together. A start and `kvdb backup verify` share them.
+
+use kvdb_core::error::{Error, Result};
+
+use super::applied::applied_index;
+use super::log::LogStore;
+use crate::storage::{Identity, StoppedState};
+
+/// Rejects a log from which a node with this identity and this last applied entry cannot continue.
+pub fn check_log(log: &LogStore, applied: u64, identity: &Identity) -> Result<()> {
+    reject_lost_log(applied, log)?;
+    reject_old_identity(identity, log)?;
+    if log.purged_index()? > applied {
+        let detail = format!("it ends at entry {applied}, and the log begins later: an old copy?");
+        return Err(Error::corrupt("state", detail));
+    }
+    Ok(())
+}
+
+/// Reads the log of a stopped node, and fails if a start would. No file changes.
+pub fn check_stopped_log(stopped: &StoppedState) -> Result<()> {
+    let data = stopped.data();
+    let identity = data.identity()?.ok_or_else(|| Error::corrupt("IDENTITY", "missing"))?;
+    let log = LogStore::open_read_only(&data.log())?;
+    check_log(&log, applied_index(&*stopped.view())?, &identity)
+}
+
+/// Rejects an identity from before this node joined its cluster, as from an old copy: only a member writes a log.
+pub fn reject_old_identity(identity: &Identity, log: &LogStore) -> Result<()> {
+    if identity.cluster_id.is_none() && !identity.founding && !log.is_empty()? {
+        let detail = "it names no cluster, and the log is that of a member: an old copy?";
+        return Err(Error::corrupt("IDENTITY", detail));
+    }
+    Ok(())
+}
+
+/// Rejects a state whose log is gone. The log had the node's votes, too: without them it could vote twice in a term.
+pub fn reject_lost_log(applied: u64, log: &LogStore) -> Result<()> {
+    if applied > 0 && log.is_empty()? {
+        let detail = format!("it is empty, and the state is that after entry {applied}");
+        return Err(Error::corrupt("raft log", detail));
+    }
+    Ok(())
+}
