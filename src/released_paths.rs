@@ -68,6 +68,8 @@ pub mod kv {
 }
 
 pub mod metrics {
+    pub use kvdb_http::metrics::{install, *};
+    pub use kvdb_node::metrics::*;
     pub use kvdb_replica::metrics::{maintain as upkeep, *};
 }
 

@@ -4,8 +4,8 @@
 use std::error::Error;
 use std::path::Path;
 
-use kvdb_core::kv::{BucketMeta, Key, Row, Store as _, store};
 use kvdb_replica::storage::{DataDir, State, Tuning};
+use kvdb_rows::kv::{BucketMeta, Key, Row, Store as _, store};
 
 fn main() -> Result<(), Box<dyn Error>> {
     let args: Vec<String> = std::env::args().skip(1).collect();

@@ -1,23 +1,14 @@
-//! The data of KVdb and the commands that change it, without Lua, Raft, RocksDB or an HTTP library.
+//! Transactions, the features that are built on them, and the types of the HTTP interface, without Lua, Raft, RocksDB or an HTTP
+//! library. It re-exports the rows and commands of `kvdb-rows`.
 //!
 //! [`kv`] is the place to start. A module imports only from the groups of modules above it.
 
-pub mod error;
-pub mod mutant;
-pub mod progress;
-
-pub mod encoding;
-pub mod failpoint;
-pub mod version;
+#[cfg(any(test, feature = "testing"))]
+pub use kvdb_rows::testing;
+pub use kvdb_rows::{IN_UNIT_TESTS, encoding, error, failpoint, mutant, progress, version};
 
 pub mod kv;
 
 pub mod api;
 pub mod bucket_shares;
 pub mod clock;
-
-#[cfg(any(test, feature = "testing"))]
-pub mod testing;
-
-/// True in the unit tests of every crate. Some limits are then so small that a few rows reach them.
-pub const IN_UNIT_TESTS: bool = cfg!(any(test, feature = "testing"));

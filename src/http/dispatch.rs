@@ -7,15 +7,14 @@ use kvdb_core::api::parameters::{IF_MATCH, WATCH};
 use kvdb_core::api::paths;
 use kvdb_core::error::{Error, Failure, Result};
 use kvdb_core::mutant::{self, Mutant};
-use kvdb_core::version;
 use kvdb_node::config::CreateBuckets;
 use kvdb_node::group::Leader;
 
 use super::endpoints::model::{Endpoint, Needs, Runs};
-use super::handlers::{backup, batch, buckets, live, script_call};
+use super::handlers::{backup, batch, readonly_call, script_call};
 use super::leader::forward::forward;
 use super::leader::redirect::{redeem_ticket, redirect};
-use super::leader::route::{LeaderRetry, may_redirect, may_run_anywhere};
+use super::leader::route::{LeaderRetry, may_redirect};
 use super::request::body::RequestBody;
 use super::request::head::RequestHead;
 use super::request::idempotency::read_retention;
@@ -45,10 +44,7 @@ pub(super) async fn dispatch(
     if endpoint.may_write() {
         server.check_ignored(head, &ignored)?;
     }
-    if endpoint.needs_apps && !server.node.has_apps() {
-        // An older leader would respond that there is no such path.
-        server.node.require_apps().boxed().await?;
-    }
+    endpoint.check_cluster_version(server).await?;
     if server.node.group().is_cut_off()
         && endpoint.selected_by.iter().any(|own| own.name == WATCH.name)
     {
@@ -130,17 +126,9 @@ async fn attempt(
             check_data(server)?;
             return Ok(response);
         }
-        // This node may not know yet that the script is read-only, and no other can serve the client's stream.
-        Runs::Script
-            if is_healthy() && (may_run_anywhere(server, head)? || wants_local_stream(head)) =>
-        {
-            let response = script_call::run_readonly(server, head, body).boxed().await?;
-            if let Some(response) = response.filter(|_| is_healthy()) {
-                server.admission.check_response(head.tenant(), &response)?;
+        Runs::Script if is_healthy() && readonly_call::may_run_here(server, head)? => {
+            if let Some(response) = readonly_call::run(server, head, body).boxed().await? {
                 return Ok(response);
-            }
-            if is_healthy() {
-                live::check_may_write(head)?;
             }
         }
         Runs::Script | Runs::Batch | Runs::Leader | Runs::Cluster => {}
@@ -160,24 +148,10 @@ async fn attempt(
         }
         (Leader::Other(_), Runs::Batch) => batch::relay::relay(server, head, body).boxed().await,
         (Leader::Other(_), _) => {
-            if endpoint.needs == Needs::OwnerOrAdmin && server.node.is_admin(&head.credential()?) {
-                // A leader of version 1 would respond that the admin key owns no bucket.
-                server.node.check_leader_version(2).boxed().await?;
-            }
-            let body = body.read().boxed().await?;
-            if server.node.cluster_version() < version::STRICT
-                && buckets::requests_strict(endpoint.id, head, &body)
-            {
-                // An older leader would ignore the field, and report success.
-                server.node.check_leader_version(version::STRICT).boxed().await?;
-            }
+            let body = endpoint.body_for_leader(server, head, body).await?;
             forward(server, head, body).boxed().await
         }
     }
-}
-
-fn wants_local_stream(head: &RequestHead) -> bool {
-    live::wants_stream(head) && !head.headers.contains_key(paths::IDEMPOTENCY_KEY)
 }
 
 async fn run_here(

@@ -7,8 +7,7 @@
 //! 5. One of the `handlers` reads the body and does the work.
 //! 6. `response` renders the result.
 //!
-//! A request to an `app` has no row: it leaves after step 2, and joins again at step 4. One for a bucket that has `moved` to
-//! another cluster leaves before step 4.
+//! [`Service::respond`] has these steps. Step 3 finds the request's `target`: optional features leave the path there.
 //!
 //! A request that another node forwarded enters at step 2, by [`Service::forward_target`].
 //!
@@ -29,6 +28,7 @@ mod dispatch;
 mod endpoints;
 mod handlers;
 mod leader;
+pub mod metrics;
 mod moved;
 mod openapi;
 mod request;
@@ -36,10 +36,12 @@ mod response;
 mod run;
 mod server;
 pub mod start;
+mod target;
 
 #[cfg(test)]
 mod tests;
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -53,29 +55,27 @@ use http_body_util::BodyExt;
 use tokio::net::TcpListener;
 
 use self::endpoints::Route;
-use self::endpoints::model::{Endpoint, Runs};
+use self::endpoints::model::Endpoint;
 use self::request::head::{Origin, RequestHead};
-use self::request::site::Site;
 use self::request::trace_context;
 use self::response::etag;
 use self::response::failure::{error_response, large_head_response};
-use self::response::{APPLIED, ROUTE, preflight, with_applied};
+use self::response::{APPLIED, preflight, with_applied};
 use self::run::{TRACE, execute};
 pub use self::server::access_log::REQUESTS;
 use kvdb_core::api::{Applied, ErrorCode};
 use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::BucketName;
 use kvdb_node::config::Config;
 use kvdb_node::executor::Trace;
 use kvdb_node::node::Node;
-use kvdb_replica::metrics;
 use kvdb_replica::peer::{ForwardTarget, Forwarded};
 use kvdb_replica::tls::Keys;
 
-use self::server::rate::RateStatus;
+use self::server::access_log::Label;
 use self::server::state::ServerState;
 use self::server::tally::Tally;
 use self::server::{access_log, audit, connections, proxies};
+use self::target::{Target, count_rate};
 
 /// Answers the requests of a node's clients. Cheap to clone.
 #[derive(Clone)]
@@ -84,7 +84,7 @@ pub struct Service(Arc<ServerState>);
 impl Service {
     /// The edge of a node.
     pub fn new(node: Node, config: &Config) -> Self {
-        let all = endpoints::all().chain([&app::READ, &app::WRITE]);
+        let all = Target::all_endpoints();
         metrics::start_at_zero(all.map(|own| (own.metric, method_label(&own.method))));
         metrics::observe_state_memory(config.state_memory_bytes());
         let watches_max = connections::watches_max(config.watches_max);
@@ -98,9 +98,9 @@ impl Service {
         tls: Option<Arc<Keys>>,
         shutdown: impl Future<Output = ()>,
     ) {
-        let (server, watches_max) = (Arc::clone(&self.0), self.0.watches_max);
+        let server = Arc::clone(&self.0);
         let answer = move |request, origin| self.clone().respond(request, origin);
-        connections::serve(listener, tls, watches_max, answer, shutdown).await;
+        connections::serve(listener, tls, server.watches_max, answer, shutdown).await;
         server.incoming.finished().await;
     }
 
@@ -131,180 +131,103 @@ impl Service {
 
     /// Answers any request.
     async fn respond(self, request: http::Request<Body>, origin: Origin) -> Response {
-        let (server, (parts, mut body)) = (&self.0, request.into_parts());
-        // A follower that sends the request's ID also removes the route from the response.
-        let wants_route = origin.hops > 0 && parts.headers.contains_key(trace_context::REQUEST_ID);
-        let mut tally = Tally::begin(
-            server,
-            RequestHead::new(parts, origin),
-            http_body::Body::size_hint(&body).lower(),
-        );
-        let (head, began) = (&mut tally.head, tally.began);
+        let server = &self.0;
+
+        // Step 2 parses the head.
+        let (parts, body) = request.into_parts();
+        let body_bytes = http_body::Body::size_hint(&body).lower();
+        let mut tally = Tally::begin(server, RequestHead::new(parts, origin), body_bytes);
+        let began = tally.began;
+        let head = &mut tally.head;
         head.trace = (head.headers.contains_key(TRACE) || access_log::is_on()).then(Trace::begin);
-        let target = match app::find(server, head) {
-            Some(site) => Target::App(site),
-            None => Target::Api(head.override_method().and_then(|()| Route::of(head))),
-        };
-        tally.labels = (target.label(), method_label(&head.method));
+
+        // Step 3 finds the target, and lets the request in.
+        let target = Target::of(server, head);
+        let mut label = target.label();
+        tally.labels = (label.metric, method_label(&head.method));
         if let Err(error) = target.assign_connection(server, head) {
             head.args.bucket = target.bucket(head).cloned();
             let response = connections::reject_and_close(head, body, error).boxed().await;
-            let response = finish(server, head, (target.label(), None), response, began);
+            label.template = None;
+            let response = finish(server, head, label, response, began);
             return tally.respond(response);
         }
-        if let Some(bucket) = target.bucket(head)
-            && server.node.group().unserved(bucket).is_some()
-        {
-            match moved::forward(server, head, bucket, body, target.only_reads(head)).boxed().await
-            {
-                Ok(response) => {
-                    access_log::write(
-                        head,
-                        ("moved", None),
-                        response.status().as_u16(),
-                        began.elapsed(),
-                    );
-                    return tally.respond(response);
-                }
-                Err(unread) => body = unread,
-            }
-        }
-        use_client_address(server, head);
-        let response = match target {
-            Target::Api(route) => self.serve_api(head, route, body, began).await,
-            Target::App(site) => {
-                let mut response = app::serve(server, head, site, body).boxed().await;
-                if wants_route {
-                    add_route(head, &mut response);
-                }
-                finish(server, head, (app::READ.metric, None), response, began)
-            }
+        let body = match moved::forward(server, head, &target, body, began).await {
+            ControlFlow::Break(response) => return tally.respond(response),
+            ControlFlow::Continue(body) => body,
         };
+        use_client_address(server, head);
+
+        // Steps 4 and 5 run it.
+        let response = match target {
+            Target::Api(route) => serve_api(server, head, route, body).await,
+            Target::App(site) => app::serve(server, head, site, body).boxed().await,
+        };
+
+        // Step 6 completes the response.
+        let response = finish(server, head, label, response, began);
         tally.respond(response)
     }
-
-    async fn serve_api(
-        &self,
-        head: &mut RequestHead,
-        route: Result<&'static Route>,
-        body: Body,
-        began: Instant,
-    ) -> Response {
-        let server = &self.0;
-        let known_route = route.as_ref().ok().copied();
-        let endpoint = known_route.and_then(|route| route.select(head));
-        head.roles = endpoint.map_or(&[], |own| own.roles);
-        let audited = endpoint.and_then(|own| own.audit).filter(|_| head.origin.hops == 0);
-        // Before the request runs, since it may end its own credential.
-        let audited = audited.map(|action| (action, server.identify(head)));
-        let may_change = endpoint.is_some_and(Endpoint::may_write)
-            || matches!(head.method, Method::PUT | Method::POST | Method::PATCH | Method::DELETE);
-        let first = known_route.and_then(|route| route.endpoints.first());
-        let is_exempt =
-            head.method == Method::OPTIONS || first.is_some_and(|own| own.runs == Runs::Probe);
-        let rate = if is_exempt { None } else { count_rate(server, head, endpoint) };
-        let resolved = rate.map_or(Ok(()), |rate| rate.check()).and(route).and_then(|route| {
-            let endpoint = endpoint.filter(|own| head.method != Method::HEAD || !own.may_write());
-            endpoint.ok_or_else(|| route.reject(&head.method))
-        });
-        let outcome = match head.has_large_head() {
-            true if may_change => Ok(with_applied(large_head_response(head), Applied::No)),
-            true => Ok(large_head_response(head)),
-            false if head.method == Method::OPTIONS => {
-                Ok(with_allow(preflight(), known_route, None))
-            }
-            false => execute(server, head, resolved, body).await,
-        };
-        let mut response = match outcome {
-            Ok(response) => response,
-            Err(failure) => {
-                server.node.stop_if_corrupt(&failure.error);
-                let mut response = error_response(head, &failure);
-                if response.status() == StatusCode::METHOD_NOT_ALLOWED {
-                    let is_rejected = endpoint.is_none() || head.method == Method::HEAD;
-                    response =
-                        with_allow(response, known_route, is_rejected.then_some(&head.method));
-                }
-                if may_change {
-                    response = with_applied(response, ErrorCode::of(&failure.error).applied());
-                }
-                response
-            }
-        };
-        let says_applied = response.headers().contains_key(APPLIED);
-        debug_assert!(!may_change || says_applied, "the answer says whether it was applied");
-        if head.reads() {
-            response = etag::unless_known(head, response);
-        }
-        response::add_common_headers(response.headers_mut());
-        rate.inspect(|rate| rate.add_headers(response.headers_mut()));
-        if let Some((action, caller)) = audited {
-            audit::record(server, head, (action, caller), &response);
-        }
-        let path = (first.map_or("none", |own| own.metric), first.map(|own| own.path));
-        finish(server, head, path, response, began)
-    }
 }
 
-/// The part of the interface that a request is for.
-enum Target {
-    App(Result<Site>),
-    Api(Result<&'static Route>),
+/// Picks the endpoint of a route, runs it, and renders the result.
+async fn serve_api(
+    server: &Arc<ServerState>,
+    head: &mut RequestHead,
+    route: Result<&'static Route>,
+    body: Body,
+) -> Response {
+    let known_route = route.as_ref().ok().copied();
+    let endpoint = known_route.and_then(|route| route.select(head));
+    head.roles = endpoint.map_or(&[], |own| own.roles);
+    let audited = endpoint.and_then(|own| own.audit).filter(|_| head.origin.hops == 0);
+    // Before the request runs, since it may end its own credential.
+    let audited = audited.map(|action| (action, server.identify(head)));
+    let may_change = endpoint.is_some_and(Endpoint::may_write)
+        || matches!(head.method, Method::PUT | Method::POST | Method::PATCH | Method::DELETE);
+    let rate = count_rate(server, head, known_route, endpoint);
+    let resolved = rate.map_or(Ok(()), |rate| rate.check()).and(route).and_then(|route| {
+        let endpoint = endpoint.filter(|own| head.method != Method::HEAD || !own.may_write());
+        endpoint.ok_or_else(|| route.reject(&head.method))
+    });
+
+    let outcome = match head.has_large_head() {
+        true if may_change => Ok(with_applied(large_head_response(head), Applied::No)),
+        true => Ok(large_head_response(head)),
+        false if head.method == Method::OPTIONS => Ok(with_allow(preflight(), known_route, None)),
+        false => execute(server, head, resolved, body).await,
+    };
+
+    let mut response = outcome.unwrap_or_else(|failure| {
+        server.node.stop_if_corrupt(&failure.error);
+        let mut response = error_response(head, &failure);
+        if response.status() == StatusCode::METHOD_NOT_ALLOWED {
+            let is_rejected = endpoint.is_none() || head.method == Method::HEAD;
+            response = with_allow(response, known_route, is_rejected.then_some(&head.method));
+        }
+        if may_change {
+            response = with_applied(response, ErrorCode::of(&failure.error).applied());
+        }
+        response
+    });
+    let says_applied = response.headers().contains_key(APPLIED);
+    debug_assert!(!may_change || says_applied, "the answer says whether it was applied");
+    if head.reads() {
+        response = etag::unless_known(head, response);
+    }
+    response::add_common_headers(response.headers_mut());
+    rate.inspect(|rate| rate.add_headers(response.headers_mut()));
+    if let Some((action, caller)) = audited {
+        audit::record(server, head, (action, caller), &response);
+    }
+    response
 }
 
-impl Target {
-    /// The label `route` in metrics.
-    fn label(&self) -> &'static str {
-        match self {
-            Target::App(_) => app::READ.metric,
-            Target::Api(route) => route
-                .as_ref()
-                .ok()
-                .and_then(|own| own.endpoints.first())
-                .map_or("none", |own| own.metric),
-        }
-    }
-
-    /// Returns false also for the GET of a script or an app, which may write.
-    fn only_reads(&self, head: &RequestHead) -> bool {
-        matches!(self, Target::Api(Ok(route)) if route.select(head).is_some_and(|own| !own.may_write()))
-    }
-
-    /// Counts the client's connection for the request's bucket.
-    fn assign_connection(&self, server: &ServerState, head: &RequestHead) -> Result<()> {
-        let Some((slot, bucket)) = head.origin.connection.as_ref().zip(self.bucket(head)) else {
-            return Ok(());
-        };
-        server.admission.connections.get_or_init(|| slot.shares());
-        slot.assign(bucket).or_else(|full| match self {
-            Target::Api(Ok(route))
-                if route.select(head).is_some_and(Endpoint::is_administrative) =>
-            {
-                Ok(())
-            }
-            _ => Err(full),
-        })
-    }
-
-    /// The bucket that a client's request uses.
-    fn bucket<'t>(&'t self, head: &'t RequestHead) -> Option<&'t BucketName> {
-        let is_about_move = |route: &Route| {
-            route.endpoints.iter().any(|own| own.metric == endpoints::moves::METRIC)
-        };
-        match self {
-            _ if head.origin.hops > 0 => None,
-            Target::App(site) => site.as_ref().ok().map(|site| &site.bucket),
-            Target::Api(Ok(route)) if !is_about_move(route) => head.args.bucket.as_ref(),
-            Target::Api(_) => None,
-        }
-    }
-}
-
-/// The last steps of every response. `path` is its label in metrics, and the template of its endpoint.
+/// The last steps of every response.
 fn finish(
     server: &ServerState,
     head: &RequestHead,
-    path @ (label, _): (&'static str, Option<&str>),
+    label: Label,
     mut response: Response,
     began: Instant,
 ) -> Response {
@@ -315,32 +238,14 @@ fn finish(
     if head.origin.hops == 0 {
         trace_context::set_id(response.headers_mut(), head.cause.request);
     }
-    let (status, took) = (response.status().as_u16(), began.elapsed());
-    metrics::observe_request(label, method_label(&head.method), status, took);
-    access_log::write(head, path, status, took);
+    let status = response.status().as_u16();
+    let took = began.elapsed();
+    metrics::observe_request(label.metric, method_label(&head.method), status, took);
+    access_log::write(head, label, status, took);
     // A forwarded request travels as a POST, whose response must have the body that its length announces. The node that
     // the client called removes it.
     let omits_body = head.method == Method::HEAD && head.origin.hops == 0;
     if omits_body { response::without_body(response) } else { response }
-}
-
-/// Counts a request. One that keeps a lease has a further allowance, so that other traffic cannot cost its caller the lease.
-fn count_rate(
-    server: &ServerState,
-    head: &RequestHead,
-    endpoint: Option<&Endpoint>,
-) -> Option<RateStatus> {
-    match server.rates.count(head)? {
-        status if status.check().is_err() && endpoint.is_some_and(Endpoint::continues_lease) => {
-            server.lease_rates.count(head)
-        }
-        status => Some(status),
-    }
-}
-
-fn add_route(head: &RequestHead, response: &mut Response) {
-    let route = head.app_route().and_then(|route| HeaderValue::from_bytes(route.as_bytes()).ok());
-    response.headers_mut().extend(route.map(|route| (ROUTE, route)));
 }
 
 /// Replaces a trusted proxy's address by that of its client. The first node does it for a forwarded request.

@@ -1,6 +1,8 @@
 //! Forwards the requests of a bucket that has moved, as a reverse proxy. A redirect would lose cookies and `Authorization`.
 
+use std::ops::ControlFlow;
 use std::task::Poll;
+use std::time::Instant;
 
 use axum::body::Body;
 use axum::response::Response;
@@ -16,7 +18,6 @@ use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::placement::BEING_MOVED;
 use kvdb_core::kv::{BucketName, Placement};
 use kvdb_node::outbound::{Relay, Relayed};
-use kvdb_replica::metrics;
 
 use super::leader::forward::HOP_BY_HOP;
 
@@ -24,17 +25,43 @@ use super::request::head::{MOVED_HOPS, RequestHead};
 use super::request::websocket::Upgrade;
 use super::response::failure::error_response;
 use super::response::{add_common_headers, with_applied};
+use super::server::access_log::{self, Label};
 use super::server::proxies;
 use super::server::state::ServerState;
+use super::target::Target;
+use crate::metrics;
 
 /// Clusters that a request may pass. While a bucket returns, two of them can point at each other for a moment.
 const HOPS_MAX: u32 = 3;
 const TOO_MANY_HOPS: &str = "it is being moved, or is forwarded more than three times (then repeat `kvdb bucket move` at its old \
     address, with its current one in --to)";
 
-/// Takes a client's request for a bucket that does not serve here. Gives the body back if the request should take its usual
-/// way, which fails with the reason or finds that the bucket serves again.
+/// Responds to a client's request if its bucket has moved. Otherwise, it gives the body back.
 pub(super) async fn forward(
+    server: &ServerState,
+    head: &RequestHead,
+    target: &Target,
+    body: Body,
+    began: Instant,
+) -> ControlFlow<Response, Body> {
+    let Some(bucket) =
+        target.bucket(head).filter(|own| server.node.group().unserved(own).is_some())
+    else {
+        return ControlFlow::Continue(body);
+    };
+    match forward_unserved(server, head, bucket, body, target.only_reads(head)).boxed().await {
+        Ok(response) => {
+            let label = Label { metric: "moved", template: None };
+            access_log::write(head, label, response.status().as_u16(), began.elapsed());
+            ControlFlow::Break(response)
+        }
+        Err(body) => ControlFlow::Continue(body),
+    }
+}
+
+/// Takes a request for a bucket that does not serve here. Gives the body back if the request should take its usual
+/// way, which fails with the reason or finds that the bucket serves again.
+async fn forward_unserved(
     server: &ServerState,
     head: &RequestHead,
     bucket: &BucketName,
@@ -85,8 +112,9 @@ async fn relay(
         body,
         is_read,
     );
-    let count =
-        |error: &Error| metrics::count_moved_failures(Relay::is_targets_fault(error).into());
+    let count = |error: &Error| {
+        kvdb_node::metrics::count_moved_failures(Relay::is_targets_fault(error).into())
+    };
     let Relayed { mut response, silence } = tokio::select! {
         sent = sending => sent.inspect_err(count)?,
         () = &mut stopping, if head.path.starts_with("/-/") && head.query.get("wait").is_some() => {

@@ -11,13 +11,13 @@ use futures::future::BoxFuture;
 use kvdb_core::error::{Error, Result};
 use kvdb_node::config::Config;
 use kvdb_node::node::{Environment, Force, Node, prepare_data};
-use kvdb_replica::metrics;
 use kvdb_replica::tls::Keys;
 use socket2::SockRef;
 use tokio::net::TcpListener;
 use tokio::runtime::{Handle, Runtime};
 
 use crate::Service;
+use crate::metrics;
 use crate::server::connections;
 
 /// Twice the default. A short script may run below a request's futures, and needs as much as on a thread of its own.

@@ -490,7 +490,7 @@ async fn a_ticket_is_valid_once_and_for_one_request() {
 #[tokio::test(flavor = "multi_thread")]
 async fn health_checks_and_status_are_answered() {
     let edge = HttpLayer::start(Options::default()).await;
-    kvdb_replica::metrics::install().unwrap();
+    crate::metrics::install().unwrap();
     assert_eq!(edge.request("GET /livez").await.brief(), "200 ok\n");
     assert_eq!(edge.request("GET /readyz").await.brief(), "200 ok\n");
     assert!(edge.request("GET /metrics").await.body.contains("kvdb_raft_is_leader 1"));

@@ -5,6 +5,7 @@
 //! modules above it.
 
 pub mod executor;
+pub mod metrics;
 pub mod outbound;
 
 pub mod config;

@@ -242,7 +242,7 @@ mod tests {
     #[test]
     fn every_mutant_is_hunted() {
         let checkout = crate::scenario::Scenario::checkout();
-        let source = std::fs::read_to_string(checkout.join("src/core/mutant.rs")).unwrap();
+        let source = std::fs::read_to_string(checkout.join("src/rows/mutant.rs")).unwrap();
         let simulation =
             std::fs::read_to_string(checkout.join("src/core/kv/moves/tests.rs")).unwrap();
         let unit_tests = [

@@ -112,20 +112,22 @@ fn the_manual_lists_every_metric() {
     let page = fs::read_to_string(Scenario::checkout().join("docs/reference/metrics.md"));
     let page = page.expect("the document is there");
     let sources = tidy::read(&Scenario::checkout(), "src", &[".rs"]);
-    // The name is the first text behind `describe_counter!(` and its like.
-    let described = sources.iter().flat_map(|source| source.text.split("describe_").skip(1));
-    let names = described.filter_map(|call| {
-        let (kind, described) = call.split_once("!(")?;
+    let blocks =
+        sources.iter().flat_map(|source| source.text.split("\ndeclare_metrics! {").skip(1));
+    let lines = blocks.flat_map(|block| block.lines().take_while(|line| *line != "}"));
+    let names = lines.filter_map(|line| {
         // The exporter adds the unit that the name of a counter ends with.
-        let end = match kind {
+        let end = match line.split_whitespace().next()? {
             "counter" => "_total",
             "gauge" | "histogram" => "",
             _ => return None,
         };
-        Some(format!("{}{end}", described.split('"').nth(1)?))
+        Some(format!("{}{end}", line.split('"').nth(1)?))
     });
-    let metrics: Vec<_> = names.filter(|name| name.starts_with("kvdb_")).collect();
-    assert!(metrics.len() > 15, "metrics are described in another way: {metrics:?}");
+    let metrics: Vec<_> = names.collect();
+    assert!(metrics.len() > 70, "metrics are declared in another way: {metrics:?}");
+    let distinct: std::collections::BTreeSet<_> = metrics.iter().collect();
+    assert_eq!(distinct.len(), metrics.len(), "a metric is declared twice: {metrics:?}");
     let missing: Vec<_> =
         metrics.iter().filter(|name| !page.contains(&format!("`{name}`"))).collect();
     assert!(missing.is_empty(), "not in docs/reference/metrics.md: {missing:?}");

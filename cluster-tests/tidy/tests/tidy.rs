@@ -10,6 +10,7 @@ use tidy::Source;
 use tidy::imports::{Root, cycles, graph};
 
 const CRATES: &[Root<'_>] = &[
+    ("kvdb_rows", "src/rows/lib.rs"),
     ("kvdb_core", "src/core/lib.rs"),
     ("kvdb_engine", "src/engine/lib.rs"),
     ("kvdb_replica", "src/replica/lib.rs"),
@@ -31,7 +32,7 @@ const RELEASED: &str = "cluster-tests/tests/released/";
 
 /// Libraries that only a part of their crate may name.
 const CONFINED: &[(&str, &str)] = &[
-    ("bincode", "src/core/encoding.rs"),
+    ("bincode", "src/rows/encoding.rs"),
     ("mlua", "src/engine/script/"),
     ("rocksdb", "src/replica/storage/"),
     ("openraft", "src/replica/raft/"),
@@ -201,12 +202,65 @@ fn the_path_of_a_call_imports_no_feature() {
     assert_none(&failures);
 }
 
+/// The files that `docs/internals/life-of-a-script.md` has a newcomer read.
+const READING_LIST: &str = "http/lib.rs http/run.rs http/dispatch.rs http/handlers/script_call.rs node/group/calls.rs \
+    node/executor/mod.rs node/executor/turn.rs node/executor/bucket_queue.rs engine/eval/mod.rs engine/eval/script.rs \
+    engine/eval/prepare.rs engine/eval/context.rs engine/script/mod.rs engine/script/vm.rs engine/script/session.rs \
+    engine/script/functions/keys.rs core/kv/transaction/mod.rs core/kv/transaction/keys.rs replica/raft/proposer.rs \
+    replica/raft/state_machine.rs rows/kv/apply.rs";
+
+/// Import rules cannot see flags, fields and texts.
+#[test]
+fn the_path_of_a_call_seldom_names_a_feature() {
+    const LINES_MAX: usize = 110;
+    let page =
+        std::fs::read_to_string(checkout().join("docs/internals/life-of-a-script.md")).unwrap();
+    let sources = product();
+    let mut found = Vec::new();
+    for path in READING_LIST.split_whitespace() {
+        assert!(page.contains(&format!("`{path}`")), "{path} has left the reading list");
+        let source = sources.iter().find(|source| source.path == format!("src/{path}")).unwrap();
+        let text = source.text.split("#[cfg(test)]\nmod tests {").next().unwrap();
+        let lines = text.lines().filter(|line| names_feature(line));
+        found.extend(lines.map(|line| format!("{path}: {}", line.trim())));
+    }
+    assert!(
+        found.len() <= LINES_MAX,
+        "{} lines name a feature:\n{}",
+        found.len(),
+        found.join("\n")
+    );
+}
+
+fn names_feature(line: &str) -> bool {
+    const WORDS: &str = "app apps site live placing placement unserved trigger triggers job jobs lease leases locks coordinate \
+        coordinated coordination rank ranks password passwords fetch fetches fetched fetcher sends catalog indexes migrate backup \
+        watches";
+    const MODULES: [&str; 5] = ["moves", "moved", "index", "queues", "queue_counts"];
+    const HARMLESS: [&str; 5] = ["to live", "all_live", "fetch_add", "fetch_sub", "bucket_queues"];
+    let line = HARMLESS.iter().fold(line.to_owned(), |line, phrase| line.replace(phrase, ""));
+    let mut spaced = String::new();
+    for letter in line.chars() {
+        spaced.extend(
+            letter.is_uppercase().then_some(' ').filter(|_| spaced.ends_with(char::is_lowercase)),
+        );
+        spaced.push(letter);
+    }
+    let mut words = spaced.split(|letter: char| !letter.is_alphabetic());
+    words.any(|word| WORDS.split_whitespace().any(|own| own.eq_ignore_ascii_case(word)))
+        || MODULES.iter().any(|name| {
+            line.contains(&format!("{name}::")) || line.contains(&format!("mod {name};"))
+        })
+}
+
 /// These crates declare their modules in groups, which a newcomer can read in that order.
 #[test]
 fn modules_import_only_from_groups_above() {
     let (sources, mut failures) = (all_rust(), Vec::new());
     let graph = graph(CRATES, &sources);
-    for dir in ["src/core/", "src/engine/", "src/replica/", "src/node/", "cluster-tests/src/"] {
+    for dir in
+        ["src/rows/", "src/core/", "src/engine/", "src/replica/", "src/node/", "cluster-tests/src/"]
+    {
         let lib = sources.iter().find(|source| source.path == format!("{dir}lib.rs")).unwrap();
         let groups: Vec<_> = lib.text.split("\n\n").map(|text| Source::new("", text)).collect();
         let group = |path: &str| {
@@ -269,7 +323,8 @@ fn libraries_stay_in_their_modules() {
 #[test]
 fn the_core_is_pure() {
     let mut failures = Vec::new();
-    for source in product().iter().filter(|source| source.path.starts_with("src/core/kv/")) {
+    let is_pure = |path: &str| path.starts_with("src/rows/kv/") || path.starts_with("src/core/kv/");
+    for source in product().iter().filter(|source| is_pure(&source.path)) {
         for word in NOT_IN_KV {
             let lines = source.lines_with(word).into_iter();
             failures.extend(
@@ -358,15 +413,25 @@ fn tests_and_product_use_the_same_builds_of_crates() {
     );
     assert!(product.len() > 100, "{product:?}");
     // Only the feature `testing` is meant to differ.
-    let differ = product.difference(&tests).filter(|name| !name.starts_with("kvdb-core "));
+    let differ = product
+        .difference(&tests)
+        .filter(|name| !name.starts_with("kvdb-core ") && !name.starts_with("kvdb-rows "));
     let failures = differ.map(|name| {
         format!("{name}: tests use it with more features; name those in cluster-tests/Cargo.toml")
     });
     assert_none(&failures.collect::<Vec<_>>());
 }
 
+/// Otherwise, each edit of a feature would compile Raft again.
 #[test]
-fn the_lowest_crate_needs_no_http_client() {
+fn the_replica_depends_on_no_feature() {
+    let crates = features_by_crate("--package=kvdb-replica", "normal");
+    let has = |name: &str| crates.iter().any(|line| line.starts_with(name));
+    assert!(has("kvdb-rows ") && !has("kvdb-core "), "{crates:#?}");
+}
+
+#[test]
+fn the_core_needs_no_http_client() {
     let crates = features_by_crate("--package=kvdb-core", "normal").into_iter();
     let found = crates
         .filter(|line| ["reqwest", "hyper", "rustls"].iter().any(|name| line.starts_with(name)));

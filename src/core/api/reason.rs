@@ -1,37 +1,12 @@
-//! Gives errors their reasons, which tell apart those that share a code.
+//! The reasons of errors, which tell apart those that share a code. `kvdb-rows` assigns them.
 
-use kvdb_protocol::codes::Classify;
 pub use kvdb_protocol::reason::ErrorReason;
-
-use crate::error::{Error, LeaseConflict, Missing, TRANSACTION_WRITES};
-
-impl Classify<Option<ErrorReason>> for Error {
-    fn classify(&self) -> Option<ErrorReason> {
-        Some(match self {
-            Error::NoLeader(_) => ErrorReason::Election,
-            Error::IdempotencyHeaders => ErrorReason::HeadersDiffer,
-            Error::IndexRejected { .. } => ErrorReason::IndexRejected,
-            Error::TriggerRejected { .. } => ErrorReason::TriggerRejected,
-            Error::InvalidRetention(_) => ErrorReason::RetentionInvalid,
-            Error::RoleMissing(_) => ErrorReason::RoleMissing,
-            Error::Lease(LeaseConflict::LockHeld, _) => ErrorReason::LockHeld,
-            Error::Lease(LeaseConflict::LockLost, _) => ErrorReason::LockLost,
-            Error::Lease(LeaseConflict::ReceiptOutdated, _) => ErrorReason::ReceiptOutdated,
-            Error::InvalidTicket => ErrorReason::TicketInvalid,
-            Error::TooLarge { limit: TRANSACTION_WRITES, .. }
-            | Error::ScriptLimit { limit: TRANSACTION_WRITES, .. } => {
-                ErrorReason::TransactionTooLarge
-            }
-            Error::NotFound { what: Missing::Path, .. } => ErrorReason::UnknownRoute,
-            _ => return None,
-        })
-    }
-}
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::api::ErrorCode;
+    use crate::error::{Error, Missing, TRANSACTION_WRITES};
     use crate::kv::{Grant, Role};
 
     #[test]

@@ -1,18 +1,13 @@
 //! The fixed limits of the data model, each with its unit and reason. Limits that a deployment may change are
 //! in `Config`.
 
-/// Maximum length of a key, in bytes: a key is an index entry, not a document (the hosted service: 128).
-pub const KEY_BYTES_MAX: usize = 1024;
-/// Maximum length of a bucket name, in characters.
-pub const BUCKET_NAME_MAX: usize = 64;
-/// Maximum length of a script name, in bytes.
-pub const SCRIPT_NAME_MAX: usize = 128;
-/// Maximum size of a script's source, in bytes.
-pub const SCRIPT_SOURCE_BYTES_MAX: usize = 256 << 10;
+pub use kvdb_rows::kv::limits::{
+    BUCKET_NAME_MAX, CONTENT_TYPE_BYTES_MAX, KEY_BYTES_MAX, SCRIPT_NAME_MAX,
+    SCRIPT_SOURCE_BYTES_MAX,
+};
+
 /// Default maximum size of a value, in bytes (the hosted service: 16 KB).
 pub const VALUE_BYTES_MAX: usize = 1 << 20;
-/// Maximum length of the content type stored with a value, in bytes.
-pub const CONTENT_TYPE_BYTES_MAX: usize = 256;
 /// Maximum bytes that one transaction writes: it becomes one log entry and one message to each follower.
 pub const TRANSACTION_BYTES_MAX: usize = 8 << 20;
 /// Maximum rows that one transaction writes.

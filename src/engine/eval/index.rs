@@ -9,10 +9,11 @@ use kvdb_core::kv::Transaction;
 use kvdb_core::kv::index::build;
 use kvdb_core::kv::migration::{Migration, MigrationState};
 
-use super::context::{Context, check_status, is_node_failure};
+use super::context::Context;
+use super::failure::{check_status, is_node_failure};
 use super::output::StepResult;
 use super::prepare::prepare_unattended;
-use super::script::call_unattended;
+use super::unattended::call_unattended;
 use crate::script::ScriptCall;
 
 /// Takes one step of a build. A limit fails the build, because a retry would meet it again.

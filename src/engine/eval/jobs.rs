@@ -7,13 +7,14 @@ use kvdb_core::kv::Transaction;
 use kvdb_core::kv::jobs::{self, Response, State, Work, references, step};
 use kvdb_core::mutant::{self, Mutant};
 
-use super::context::{Context, check_status, is_node_failure};
+use super::context::Context;
 use super::diagnostics::failures::Caller;
 use super::diagnostics::logs::{LogKind, Logged};
+use super::failure::{check_status, is_node_failure};
 use super::job_step::{Action, Step};
 use super::output::StepResult;
 use super::prepare::prepare_unattended;
-use super::script::call_unattended;
+use super::unattended::call_unattended;
 use crate::script::{CallKind, JobContext, PreparedCall, ScriptCall};
 
 pub(super) fn step(cx: &mut Context<'_>, txn: &mut Transaction, step: &Step) -> Result<StepResult> {

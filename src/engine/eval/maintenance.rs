@@ -7,8 +7,9 @@ use kvdb_core::kv::{
     Effect, Finished, Response, Row, Transaction, Write, coordination, expiry, jobs,
 };
 
-use super::context::{Context, is_node_failure};
+use super::context::Context;
 use super::diagnostics::logs::{LogKind, Logged};
+use super::failure::is_node_failure;
 use super::output::{Evaluation, Output, StepResult, Written};
 use super::request::Maintenance;
 use super::triggers;
@@ -47,7 +48,7 @@ pub(super) fn run(
         }
     };
     let (next_expiry, now) = (
-        next_expiry.and_then(|next| Context::end(&mut txn).map(|()| next)),
+        next_expiry.and_then(|next| txn.check_triggers_have_run().map(|()| next)),
         if resets { txn.clock() } else { txn.now() },
     );
     let Finished { overlay, writes, delta, replaced } = txn.finish();
@@ -108,7 +109,8 @@ fn sweep(
         return Err(error);
     }
     txn.discard();
-    (txn.reads, txn.coordinated) = (0, None);
+    txn.reads = 0;
+    txn.features.coordinated = None;
     let next = expiry::sweep_or_postpone(txn, rows, Some(postponed))?;
     let wait = Duration::from_millis(postponed.saturating_sub(txn.now()));
     cx.stats.note_failing_trigger(wait);

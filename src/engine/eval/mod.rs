@@ -8,20 +8,23 @@
 //! | module | purpose |
 //! |---|---|
 //! | [`request`], [`context`], [`output`] | the input and the result of [`evaluate`] |
-//! | [`script`], [`mod@prepare`] | a script call: find the script and its permissions, run it, and record the result |
+//! | [`script`], [`mod@prepare`], [`access`] | a script call: find the script and its permissions, run it, and record the result |
 //! | [`retry`] | idempotency keys: replay a recorded response, or record a new one |
 //! | [`operation`], [`directory`] | writes without a script; the creation and deletion of buckets |
 //! | [`maintenance`], [`jobs`], [`index`], [`moves`] | the steps that the leader takes by itself |
+//! | [`unattended`], [`failure`] | the scripts that those steps run, and the ends that count as their failure |
 //! | [`triggers`] | the scripts that see the changes of a request |
 //! | [`queues`] | the jobs that a failed script has taken |
 //! | [`agenda`] | the tasks that a command gives new work |
 //! | [`space`] | the commands that may be proposed while the disks are nearly full |
 //! | [`diagnostics`] | the cost, the log and the failures of each script, for its author |
 
+mod access;
 mod agenda;
 mod context;
 mod diagnostics;
 mod directory;
+mod failure;
 mod index;
 mod job_step;
 mod jobs;
@@ -38,6 +41,7 @@ mod space;
 #[cfg(test)]
 mod tests;
 mod triggers;
+mod unattended;
 
 pub use self::agenda::{Agenda, Expiries, NextDue, Wake, Wakeups};
 use self::context::Ran;
@@ -62,14 +66,14 @@ pub fn evaluate(cx: &mut Context<'_>, overlay: Overlay) -> Evaluation {
     evaluate_as(cx, overlay, false)
 }
 
-fn evaluate_as(cx: &mut Context<'_>, overlay: Overlay, is_rehearsal: bool) -> Evaluation {
+fn evaluate_as(cx: &mut Context<'_>, overlay: Overlay, is_prefetch: bool) -> Evaluation {
     let Request { kind, seed, .. } = cx.request;
     if let Err(error) = moves::admit(kind, cx.meta, &overlay) {
         return Evaluation::new(overlay, Output::Refused(error));
     }
     let mut own = cx.begin(overlay);
     let txn = &mut own;
-    txn.is_rehearsal = is_rehearsal;
+    txn.is_prefetch = is_prefetch;
     let ran = match kind {
         BucketRequest::Run(call, credential) => script::call(cx, txn, call, credential),
         BucketRequest::Operation(Operation::DeleteBucket, credential, _) => {

@@ -1,9 +1,11 @@
 //! The end of a failed call that has taken jobs from work queues.
 
 use kvdb_core::error::{Error, LeaseConflict, Result};
-use kvdb_core::kv::Response;
+use kvdb_core::kv::coordination::failures;
+use kvdb_core::kv::{Response, Transaction, View};
 
-use super::context::{check_status, is_node_failure};
+use super::diagnostics::stats::Stats;
+use super::failure::{check_status, is_node_failure};
 use crate::script::{Report, ScriptCall, WARNING_PREFIX};
 
 /// Decides if the end of a call counts against the jobs that it has taken from work queues.
@@ -14,6 +16,7 @@ pub(super) fn note_failed_takes(
 ) -> Result<()> {
     if !report
         .txn
+        .features
         .coordinated
         .as_ref()
         .is_some_and(|notes| notes.takes.values().any(|own| !own.jobs.is_empty()))
@@ -46,7 +49,7 @@ pub(super) fn note_failed_takes(
     };
     // In 0.5 no failure used an attempt, so an outage must not empty the queue of a program that has asked for nothing new.
     let counts_all = is_by_trigger || report.txn.is_strict()?;
-    let notes = report.txn.coordinated.get_or_insert_default();
+    let notes = report.txn.features.coordinated.get_or_insert_default();
     let jobs = notes
         .takes
         .iter()
@@ -65,5 +68,15 @@ pub(super) fn note_failed_takes(
         ));
     }
     (notes.failure, notes.counts_all) = (error.map(|error| error.to_string()), counts_all);
+    Ok(())
+}
+
+/// Counts a failed call against the jobs that it has taken, and remembers the bucket's job that has been failing for longest.
+pub(super) fn count_failure(txn: &mut Transaction, view: &dyn View, stats: &Stats) -> Result<()> {
+    if let Some(job) = failures::count_failure(txn)?
+        && stats.job_failing_since(view, txn.bucket()).is_none_or(|known| job.since < known)
+    {
+        stats.note_failing_job(txn.bucket(), job.key);
+    }
     Ok(())
 }

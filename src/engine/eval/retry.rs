@@ -14,7 +14,7 @@ use kvdb_core::kv::{IdempotencyKey, Response, Transaction};
 use smol_str::SmolStr;
 
 use super::context::Context;
-use crate::script::{Observed, Report, ScriptCall};
+use crate::script::{Handoff, Observed, Report, ScriptCall, Suspension};
 
 /// Finds the record of an earlier attempt. If there is none, it checks that the bucket has room for one.
 pub(super) fn look_up(cx: &Context<'_>, txn: &mut Transaction) -> Result<Lookup> {
@@ -42,9 +42,34 @@ pub(super) fn record(
     }
 }
 
+/// Returns the work that a call must wait for before it runs again. If there is none, a retry with a fresh signature gets its
+/// response in the report.
+pub(super) fn after_run(
+    key: Option<&IdempotencyKey>,
+    signed_before: Option<&SignedRetry>,
+    call: &ScriptCall,
+    report: &mut Report,
+) -> Option<Suspension> {
+    // The first attempt has sent its requests already.
+    let is_repeated_fetch = |handoff: &Handoff| {
+        signed_before.is_some() && matches!(handoff, Handoff::Suspend(Suspension::Fetch(_)))
+    };
+    if let Some(Handoff::Suspend(work)) = report.handoff.take_if(|own| !is_repeated_fetch(own)) {
+        return Some(work);
+    }
+    let key = key?;
+    match signed_before {
+        Some(first) => {
+            report.result = respond_to_signed(first, key, report);
+            None
+        }
+        None => needs_slow_digest(key, call, report).then_some(Suspension::Digest),
+    }
+}
+
 /// Returns true if a call that hashed no password is about to be recorded, although its request seems to have one. The
 /// record's fast digest would let a reader of the disk test guesses.
-pub(super) fn needs_slow_digest(key: &IdempotencyKey, call: &ScriptCall, report: &Report) -> bool {
+fn needs_slow_digest(key: &IdempotencyKey, call: &ScriptCall, report: &Report) -> bool {
     let mentions_password = |text: &[u8]| {
         let text = text.to_ascii_lowercase();
         [&b"pass"[..], b"pwd"].iter().any(|word| memchr::memmem::find(&text, word).is_some())
@@ -64,7 +89,7 @@ pub(super) fn needs_slow_digest(key: &IdempotencyKey, call: &ScriptCall, report:
 ///
 /// The run has seen the writes of the first attempt. So a failure after its check, such as "already paid", does not mean that
 /// the request has failed. The run may have ended at a fetch, which is not sent.
-pub(super) fn respond_to_signed(
+fn respond_to_signed(
     first: &SignedRetry,
     key: &IdempotencyKey,
     report: &mut Report,

@@ -6,14 +6,15 @@ use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::idempotency::Lookup;
 use kvdb_core::kv::{Credential, Response, Transaction};
 
+use super::access::check_caller;
 use super::context::{Context, Ran};
 use super::diagnostics::failures::Caller;
 use super::diagnostics::stats::Run;
-use super::prepare::{check_caller, prepare};
+use super::prepare::prepare;
 use super::{queues, retry, triggers};
-use crate::script::{Handoff, Observe, PreparedCall, Report, ScriptCall, Suspension};
+use crate::script::{Observe, Report, ScriptCall, Suspension};
 
-/// Runs a client's call.
+/// Runs a client's call: looks for the record of an earlier attempt, prepares the call, runs it, and finishes it.
 pub(super) fn call(
     cx: &mut Context<'_>,
     txn: &mut Transaction,
@@ -46,27 +47,11 @@ pub(super) fn call(
         *txn = *report.txn;
         return Err(Error::NotInMemory);
     }
-    // The first attempt has sent its requests already.
-    let is_repeated_fetch = |handoff: &Handoff| {
-        signed_before.is_some() && matches!(handoff, Handoff::Suspend(Suspension::Fetch(_)))
-    };
-    let suspension =
-        match (report.handoff.take_if(|own| !is_repeated_fetch(own)), key, &signed_before) {
-            (Some(Handoff::Suspend(work)), ..) => Some(work),
-            (_, Some(key), Some(first)) => {
-                report.result = retry::respond_to_signed(first, key, &mut report);
-                None
-            }
-            (_, Some(key), None) => {
-                retry::needs_slow_digest(key, call, &report).then_some(Suspension::Digest)
-            }
-            (_, None, _) => None,
-        };
-    if let Some(work) = suspension {
+    if let Some(work) = retry::after_run(key, signed_before.as_deref(), call, &mut report) {
         *txn = *report.txn;
         return Ok(Ran::Suspended(work));
     }
-    finish(cx, txn, (&prepared.call, &caller), report, took).map(Ran::Responded)
+    finish(cx, txn, &prepared.call, &caller, report, took).map(Ran::Responded)
 }
 
 /// Reads the rows that a client's call would read, and leaves no trace in the logs and counts.
@@ -81,31 +66,18 @@ pub(super) fn prefetch(
         Lookup::Replay(_) => Ok(()),
         _ => {
             let mut txn = cx.run(txn, &prepared)?.0.txn;
-            txn.is_rehearsal = true;
+            txn.is_prefetch = true;
             triggers::fire(cx, &mut txn).map(drop)
         }
     }
 }
 
-/// Runs a call that the leader makes by itself. It has no idempotency key, and never suspends.
-pub(super) fn call_unattended(
-    cx: &mut Context<'_>,
-    txn: &mut Transaction,
-    (prepared, caller): &(PreparedCall, Caller<'_>),
-) -> Result<Response> {
-    let (mut report, took) = cx.run(txn, prepared)?;
-    // A job's failure quotes the output.
-    if let (Some(_), Ok(answer)) = (prepared.call.kind.job(), &mut report.result) {
-        answer.body = report.secrets.mask(&answer.body).into_owned().into();
-    }
-    finish(cx, txn, (&prepared.call, caller), report, took)
-}
-
 /// Completes the last run of a call: runs the triggers, records its response, checks the quotas, and logs and counts it.
-fn finish(
+pub(super) fn finish(
     cx: &mut Context<'_>,
     txn: &mut Transaction,
-    (call, caller): (&ScriptCall, &Caller<'_>),
+    call: &ScriptCall,
+    caller: &Caller<'_>,
     mut report: Report,
     took: Duration,
 ) -> Result<Response> {
@@ -131,8 +103,14 @@ fn finish(
     if matches!(result, Err(Error::NotInMemory)) {
         return result;
     }
-    let (failed, again) = (result.is_err(), cx.request.attempts > 0);
-    let run = Run { time: txn.now(), log: &report.log, failed, again, cost: report.cost, took };
+    let run = Run {
+        time: txn.now(),
+        log: &report.log,
+        failed: result.is_err(),
+        again: cx.request.attempts > 0,
+        cost: report.cost,
+        took,
+    };
     cx.stats.count(cx.bucket, call, &run);
     cx.stats.failures.note(&cx.stats.logs, call, caller, txn, result, report.refused_writes)
 }

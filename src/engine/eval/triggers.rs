@@ -1,6 +1,6 @@
 //! Runs a bucket's triggers on the changes of a transaction, after the request's own work.
 //!
-//! No change of a covered key commits unless its trigger has completed in the same transaction. [`Context::end`] enforces that
+//! No change of a covered key commits unless its trigger has completed in the same transaction. [`Transaction::check_triggers_have_run`] enforces that
 //! for every command, so a new kind of request that forgets [`fire`] fails instead of bypassing them.
 
 use std::sync::Arc;
@@ -11,9 +11,10 @@ use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::triggers::Event;
 use kvdb_core::kv::{Credential, ScriptName, TraceContext, Transaction, authority, grant};
 
-use super::context::{Context, is_node_failure};
+use super::context::Context;
 use super::diagnostics::failures::Caller;
 use super::diagnostics::stats::Run;
+use super::failure::is_node_failure;
 use super::prepare::prepare_unattended;
 use super::request::BucketRequest;
 use crate::script::{
@@ -143,8 +144,8 @@ pub(super) fn fire(cx: &mut Context<'_>, txn: &mut Transaction) -> Result<bool> 
     };
     let result = all().inspect_err(|_| txn.discard());
     let has_run = !runs.is_empty();
-    // A request that is rehearsed or has missed a row runs again, and is logged then.
-    if has_run && !txn.is_rehearsal && result != Err(Error::NotInMemory) {
+    // A request that is being prefetched or has missed a row runs again, and is logged then.
+    if has_run && !txn.is_prefetch && result != Err(Error::NotInMemory) {
         runs.into_iter().for_each(|(firing, report, took)| record(cx, txn, &firing, report, took));
     }
     result.map(|()| has_run)

@@ -96,7 +96,7 @@ impl Vm {
     ) -> (Report, Review) {
         // A trigger continues the transaction of another call, with its notes.
         let is_trigger = call.call.kind.trigger().is_some();
-        txn.coordinated.take_if(|_| !is_trigger);
+        txn.features.coordinated.take_if(|_| !is_trigger);
         let not_run = |txn, error| (Report::not_run(txn, error), Review::default());
         if let Err(error) = self.prepare() {
             return not_run(txn, error);

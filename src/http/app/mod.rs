@@ -15,8 +15,8 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::response::Response;
 use futures::FutureExt;
-use http::Method;
 use http::header::HOST;
+use http::{HeaderValue, Method};
 use kvdb_core::api::parameters::IF_MATCH;
 use kvdb_core::api::{Applied, ErrorCode};
 use kvdb_core::error::{Error, Failure, Missing, Result};
@@ -29,7 +29,7 @@ use super::request::head::RequestHead;
 use super::request::names::Others;
 use super::request::site::{SITE, Site, host_of_url, origin_of};
 use super::response::failure::{error_response, large_head_response};
-use super::response::{APPLIED, Outcome, etag, with_applied};
+use super::response::{APPLIED, Outcome, ROUTE, etag, with_applied};
 use super::run::execute;
 use super::server::proxies;
 use super::server::state::ServerState;
@@ -120,7 +120,16 @@ pub(super) async fn serve(
         }
         access.add_headers(head, response.headers_mut());
     }
+    // A follower that sends the request's ID also removes the route from the response.
+    if head.has_forwarded_id {
+        add_route(head, &mut response);
+    }
     response
+}
+
+fn add_route(head: &RequestHead, response: &mut Response) {
+    let route = head.app_route().and_then(|route| HeaderValue::from_bytes(route.as_bytes()).ok());
+    response.headers_mut().extend(route.map(|route| (ROUTE, route)));
 }
 
 fn is_safe(method: &Method) -> bool {

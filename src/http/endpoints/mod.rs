@@ -12,6 +12,7 @@ mod indexes;
 pub(super) mod model;
 pub(super) mod moves;
 mod scripts;
+mod versions;
 
 use std::sync::LazyLock;
 

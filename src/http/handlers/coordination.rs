@@ -12,9 +12,9 @@ use kvdb_core::kv::coordination::{Action, Argument, Call, lock};
 use kvdb_core::kv::{Transaction, grant};
 use kvdb_engine::eval::BucketRequest;
 use kvdb_node::services::{Awaited, Waiter};
-use kvdb_replica::metrics::Open;
 use serde::Serialize;
 
+use crate::metrics;
 use crate::request::body::RequestBody;
 use crate::request::head::{RequestHead, placeholder};
 use crate::request::idempotency::read_idempotency_key;
@@ -38,13 +38,13 @@ pub(crate) fn patience(head: &RequestHead) -> Result<Duration> {
 pub(crate) async fn admit<'r>(
     server: &'r ServerState,
     head: &'r RequestHead,
-) -> Result<(Waiter<'r>, (BucketPermit, Open))> {
+) -> Result<(Waiter<'r>, (BucketPermit, kvdb_replica::metrics::Open))> {
     let (bucket, of_node) = (head.bucket()?, server.admission.admit_watch()?);
     let waiter = server.node.services().live.waiter(bucket).await?;
     server
         .admission
         .admit_bucket_watch(waiter.bucket, of_node)
-        .map(|permit| (waiter, (permit, Open::waiting())))
+        .map(|permit| (waiter, (permit, metrics::open_waiting())))
 }
 
 /// Runs an action as one transaction.

@@ -8,8 +8,8 @@ use kvdb_core::api::{DataState, Health, WarningKind};
 use kvdb_core::kv::store;
 use kvdb_core::kv::transaction::derived::queue_counts;
 use kvdb_node::node::HEALTH_KINDS;
-use kvdb_replica::metrics::{self, FollowerFigures, NodeFigures};
 
+use crate::metrics::{self, FollowerFigures, NodeFigures};
 use crate::response::{JSON, TEXT, respond, text};
 use crate::server::state::ServerState;
 
@@ -98,14 +98,14 @@ pub(crate) fn render_metrics(server: &ServerState) -> Response {
         metrics::observe_health(level as u64, *failure_tolerance, &kinds);
     }
     metrics::observe_progress(&server.node.progress());
-    metrics::observe_jobs(
+    kvdb_node::metrics::observe_jobs(
         server.node.services().jobs.job_figures(),
         server.node.services().jobs.runs_jobs(),
     );
     let scans = server.node.group().state().take_scan_figures();
     metrics::observe_scans(scans.tombstones, scans.seeks, scans.bytes);
     server.node.services().cache.observe_cache();
-    metrics::observe_process();
+    kvdb_replica::metrics::observe_process();
     let raft = server.node.group().raft();
     metrics::observe_disk_stall(raft.stall());
     let round_trips =
@@ -114,7 +114,11 @@ pub(crate) fn render_metrics(server: &ServerState) -> Response {
     let closed = server.node.services().moves.closed_buckets().unwrap_or_default();
     let of_buckets =
         metrics::render_buckets(closed.into_iter().map(|bucket| bucket.label), &queues(server));
-    respond(StatusCode::OK, PROMETHEUS, (metrics::render() + &of_peers + &of_buckets).into())
+    respond(
+        StatusCode::OK,
+        PROMETHEUS,
+        (kvdb_replica::metrics::render() + &of_peers + &of_buckets).into(),
+    )
 }
 
 /// The buckets that have dead letters, or jobs that are due or failing.

@@ -23,6 +23,7 @@ pub(super) mod moves;
 mod owner;
 pub(super) mod prefix;
 pub(super) mod push;
+pub(super) mod readonly_call;
 pub(super) mod root;
 pub(super) mod script_call;
 pub(super) mod scripts;

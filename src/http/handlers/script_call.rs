@@ -1,30 +1,25 @@
-//! Runs a script: on any node if it only reads, else on the leader.
+//! Turns a request into a script call, and runs it on the leader.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::response::Response;
 use bytes::Bytes;
 use http::header::{
     ACCEPT, AUTHORIZATION, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, PROXY_AUTHORIZATION,
 };
 use kvdb_core::api::paths::CREDENTIALS;
-use kvdb_core::error::{Error, Failure, Result};
+use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::ScriptName;
 use kvdb_engine::eval::BucketRequest;
 use kvdb_engine::script::{HttpRequest, REMOTE_ADDR, ScriptCall};
-use kvdb_node::group::Consistency;
-use kvdb_node::services::LiveCall;
 use smol_str::SmolStr;
 
-use super::live;
 use crate::request::body::RequestBody;
 use crate::request::head::{NO_ACCEPT, OF_CLIENT, RequestHead, is_internal};
 use crate::request::idempotency::{bind_to_script, read_idempotency_key};
 use crate::request::query::Query;
 use crate::request::query::short_text;
 use crate::request::site::SITE;
-use crate::response::consistency::{parse_consistency, with_age};
 use crate::response::{Outcome, from_result};
 use crate::server::state::ServerState;
 
@@ -47,48 +42,12 @@ pub(crate) async fn run(
     let bucket = head.bucket()?;
     let name = head.script()?;
     let body = body.read().await?;
-    let (idempotency_key, call) =
-        (read_idempotency_key(head, &body)?, script_call(head, name, body)?);
+    let idempotency_key = read_idempotency_key(head, &body)?;
+    let call = script_call(head, name, body)?;
     let idempotency_key = idempotency_key
         .map(|key| bind_to_script(key.with_context(head.cookies().into_iter()), &call.request));
     let request = BucketRequest::Run(call, head.credential()?);
     from_result(server.node.group().execute(bucket, request, idempotency_key).await)
-}
-
-/// Runs a script on this node's state. Returns `None` if the script turns out not to be read-only.
-pub(crate) async fn run_readonly(
-    server: &ServerState,
-    head: &RequestHead,
-    body: &mut RequestBody,
-) -> std::result::Result<Option<Response>, Failure> {
-    let bucket = head.bucket()?;
-    let name = head.script()?;
-    let body = body.read().await?;
-    let (consistency, credential) = (parse_consistency(&head.query)?, head.credential()?);
-    let (call, group) = (script_call(head, name, body)?, server.node.group());
-    let mut ran = group.run_readonly(bucket, &call, &credential, consistency).await?;
-    if ran.as_ref().is_some_and(|(run, age)| run.inputs.is_live && age.is_some())
-        && live::wants_stream(head)
-    {
-        // A stream must not start with a response older than the client's last, so it ignores `stale`.
-        let consistency = Consistency { stale: false, ..consistency };
-        ran = group.run_readonly(bucket, &call, &credential, consistency).await?;
-    }
-    let Some((run, age)) = ran else { return Ok(None) };
-    let outcome = match run.result {
-        Ok(answer) if run.inputs.is_live => {
-            let query = LiveCall {
-                name: bucket.clone(),
-                bucket: run.bucket,
-                call,
-                credential,
-                route_check: None,
-            };
-            live::respond(server, head, query, answer, run.inputs.is_personal)
-        }
-        result => from_result(result),
-    };
-    with_age(server, head, outcome, age).map(Some)
 }
 
 /// The first names in the query that have no `=`. `kvdb.input` warns of them.

@@ -36,12 +36,12 @@ use kvdb_core::kv::Record;
 use kvdb_core::kv::json::end_line;
 use kvdb_node::group::{Change, Commit, Kind};
 use kvdb_node::services::{Event, Reason, Watch};
-use kvdb_replica::metrics;
 use serde::Serialize;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
 
+use crate::metrics;
 use crate::request::head::RequestHead;
 use crate::response::{self, Outcome};
 use crate::server::admission::BucketPermit;
@@ -138,7 +138,7 @@ async fn send_events(
     opening: Bytes,
     ended: impl Future<Output = Reason>,
 ) {
-    let _open = metrics::Open::watch();
+    let _open = metrics::open_watch();
     let mut ended = pin!(ended);
     if client.send(opening).await.is_err() {
         return;

@@ -9,10 +9,10 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
 use kvdb_core::api::Applied;
-use kvdb_replica::metrics;
 use kvdb_replica::peer::Forwarded;
 
 use super::redirect::{issue_ticket, location};
+use crate::metrics;
 use crate::request::head::{FORWARDED_HOST, NO_ACCEPT, OF_CLIENT, RequestHead, is_internal};
 use crate::request::ticket::check_hops;
 use crate::request::trace_context::set_id;

@@ -11,8 +11,8 @@ use http::{HeaderValue, StatusCode};
 use kvdb_core::api::{Applied, Member};
 use kvdb_core::error::{Error, Failure, Result};
 use kvdb_node::group::Leader;
-use kvdb_replica::metrics;
 
+use crate::metrics;
 use crate::request::body::RequestBody;
 use crate::request::head::RequestHead;
 use crate::request::ticket::{Ticket, add_ticket, check_hops};

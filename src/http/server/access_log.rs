@@ -18,10 +18,19 @@ pub(crate) fn is_on() -> bool {
     tracing::enabled!(target: REQUESTS, tracing::Level::INFO)
 }
 
+/// The names of a request's target.
+#[derive(Clone, Copy)]
+pub(crate) struct Label {
+    /// The label `route` in metrics.
+    pub(crate) metric: &'static str,
+    /// The template of its endpoint's path, if it has a row in the endpoint table.
+    pub(crate) template: Option<&'static str>,
+}
+
 /// Writes the line of a request. `label` is its kind of path, and `template` the path of its endpoint.
 pub(crate) fn write(
     head: &RequestHead,
-    (label, template): (&str, Option<&str>),
+    Label { metric: label, template }: Label,
     status: u16,
     took: Duration,
 ) {

@@ -18,8 +18,8 @@ use axum::response::Response;
 use bytes::Bytes;
 use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::{BucketId, BucketName};
+use kvdb_node::metrics::{Resource, count_exhausted};
 use kvdb_node::services::BucketShares;
-use kvdb_replica::metrics::{Resource, count_exhausted};
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 
 use super::counted_body::{count_until_dropped, count_until_sent};

@@ -36,7 +36,6 @@ use hyper_util::server::conn::auto::Builder;
 use kvdb_core::api::Applied;
 use kvdb_core::api::paths;
 use kvdb_core::error::Error;
-use kvdb_replica::metrics;
 use kvdb_replica::storage::{self, open_files_max};
 use kvdb_replica::tls::{Keys, begins_with_tls};
 use smol_str::SmolStr;
@@ -50,6 +49,7 @@ use self::coarse_timer::CoarseTimer;
 use self::unsent::{UNSENT_TIME, Unsent};
 use super::slots::{Slot, Slots};
 use super::write_timeout::{WRITE_TIME, WriteTimeout};
+use crate::metrics;
 use crate::request::body::RequestBody;
 use crate::request::encoding::Encoding;
 use crate::request::head::{Origin, RequestHead};
@@ -179,7 +179,7 @@ async fn serve_within<A, F>(
     let open = watch::Sender::new(());
     // The set ends its task also if this future is dropped.
     let mut maintenance = tokio::task::JoinSet::new();
-    maintenance.spawn(metrics::maintain());
+    maintenance.spawn(kvdb_replica::metrics::maintain());
     let mut admit = |(stream, peer)| {
         let (builder, tls, answer) = (builder.clone(), tls.clone(), answer.clone());
         let full = match slots.open() {
@@ -333,7 +333,7 @@ where
 {
     /// Serves one connection to its end.
     async fn run(self, stream: TcpStream, open: watch::Receiver<()>) {
-        let held: Held = Arc::new((Arc::clone(&self.slot), metrics::Open::connection()));
+        let held: Held = Arc::new((Arc::clone(&self.slot), metrics::open_connection()));
         set_options(&stream);
         let forever = std::future::pending();
         match self.tls.clone() {

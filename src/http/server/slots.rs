@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::BucketName;
-use kvdb_replica::metrics::{Resource, count_exhausted};
+use kvdb_node::metrics::{Resource, count_exhausted};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 

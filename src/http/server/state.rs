@@ -45,7 +45,7 @@ pub(crate) struct ServerState {
     pub(crate) lease_rates: Rates,
     pub(crate) move_settings: MoveSettings,
     /// The counts of dead letters by bucket number, and the time until which the metrics may use them.
-    pub(crate) queues: Mutex<(Instant, Vec<kvdb_replica::metrics::QueueFigures>)>,
+    pub(crate) queues: Mutex<(Instant, Vec<crate::metrics::QueueFigures>)>,
     /// Returns the OpenAPI document. Handlers cannot import it: it is made from the table that names them.
     pub(crate) openapi: fn() -> &'static str,
 }

@@ -9,9 +9,9 @@ use axum::response::Response;
 use http::Method;
 use kvdb_core::kv::{BucketName, ScriptName, store};
 use kvdb_engine::eval::{BucketUsage, Figure};
-use kvdb_replica::metrics;
 
 use super::state::ServerState;
+use crate::metrics;
 use crate::request::head::RequestHead;
 
 /// The status under which an abandoned request is counted, as in nginx.

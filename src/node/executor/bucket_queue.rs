@@ -6,6 +6,8 @@
 //! When a command is lost, every later one in flight was built on it and will fail as well. So the queue is *blocked*:
 //! no request runs until every command in flight has its outcome. Then the overlay is dropped, and the failed requests
 //! run again. They keep their order, which the calls of one request rely on.
+//!
+//! [`Batching`] decides when the waiting requests are worth a turn.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -20,6 +22,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::QUEUE_REQUESTS_MAX;
+use super::batching::{Batching, TurnSoFar};
 use super::pool::credit::Credit;
 use super::request::{QueuedRequest, Unconfirmed};
 use super::shedding::Shedding;
@@ -32,12 +35,6 @@ const IN_FLIGHT_THROTTLED: usize = 256;
 const SLOW_COMMIT: Duration = Duration::from_millis(400);
 /// Bytes of the commands in flight.
 const IN_FLIGHT_BYTES_MAX: usize = 32 << 20;
-/// With fewer commands in flight than this, a request runs at once. With more, requests wait for each other.
-pub(super) const UNBATCHED_MAX: usize = 8;
-/// Requests that must wait for each command in flight before they run together.
-const QUEUED_PER_IN_FLIGHT: usize = 3;
-/// Requests that will take this long together wait for no others: their commit adds little to that.
-const WORTHWHILE_TIME: Duration = Duration::from_millis(8);
 /// Further places in a full queue, for administration and for leases.
 const QUEUE_RESERVE: usize = 256;
 /// Places that batches leave to single calls.
@@ -76,12 +73,7 @@ struct Inner {
     removed: bool,
     /// True while the queue waits in the pool, or a thread has it.
     scheduled: bool,
-    /// Set while a timer calls [`BucketQueue::check_hold`], to the value of `runs` at its last call.
-    hold_timer: Option<u64>,
-    /// True if the last turn is so long ago that the next request must not wait for others.
-    is_overdue: bool,
-    /// The average time of a request in the last turn.
-    cost: Duration,
+    batching: Batching,
 }
 
 /// A proposed command without an outcome.
@@ -226,26 +218,29 @@ impl BucketQueue {
             inner.overlay = Overlay::default();
         }
         inner.runs += 1;
-        inner.is_overdue = false;
-        (queued.run, queued.begun) = (inner.runs, now);
+        inner.batching.note_run();
+        queued.run = inner.runs;
+        queued.begun = now;
         Taken::Request(queued, std::mem::take(&mut inner.overlay))
     }
 
     /// Rejects the single calls that are late and have not begun. It also looks for overload, for a queue that gets no turn.
     pub(super) fn shed(&self, shedding: &Shedding, is_late: impl Fn(&QueuedRequest) -> bool) {
-        let (singles, now) = (&mut self.inner.lock().waiting.singles, Instant::now());
+        let singles = &mut self.inner.lock().waiting.singles;
+        let now = Instant::now();
         singles.scan(now, shedding);
         if singles.shed(is_late) {
             shedding.note_rejection(now);
         }
     }
 
-    /// Keeps a request whose run has missed a row, and returns the requests to rehearse. Call it within the turn.
+    /// Keeps a request whose run has missed a row, and returns the requests to prefetch for. Call it within the turn.
     pub(super) fn suspend(&self, mut queued: QueuedRequest) -> Vec<Request> {
         let copy = |own: &mut QueuedRequest| {
             std::mem::take(&mut own.may_prefetch).then(|| Request::clone(&own.request))
         };
-        let (own, mut inner) = (copy(&mut queued), self.inner.lock());
+        let own = copy(&mut queued);
+        let mut inner = self.inner.lock();
         if !queued.is_line() {
             inner.loading.push_back(queued);
             return Vec::from_iter(own);
@@ -301,7 +296,8 @@ impl BucketQueue {
     /// meanwhile: the request runs again later, and its command must not be proposed.
     pub(super) fn put_in_flight(
         &self,
-        (queued, answer): (QueuedRequest, CallResult),
+        queued: QueuedRequest,
+        answer: CallResult,
         overlay: Overlay,
         id: CommandId,
         bytes: usize,
@@ -372,9 +368,9 @@ impl BucketQueue {
         committed
     }
 
-    /// Notes the average time of a turn's requests.
-    pub(super) fn note_cost(&self, cost: Duration) {
-        self.inner.lock().cost = cost;
+    /// Notes how long a turn's requests have taken.
+    pub(super) fn note_turn(&self, turn: &TurnSoFar) {
+        self.inner.lock().batching.note_turn(turn);
     }
 
     /// Ends a turn.
@@ -387,24 +383,15 @@ impl BucketQueue {
 
     /// Returns true if new requests would be held back, and no timer limits that yet. The caller must then start one.
     pub(super) fn needs_hold_timer(&self) -> bool {
-        let mut inner = self.inner.lock();
-        let needs = inner.hold_timer.is_none() && inner.in_flight.len() >= UNBATCHED_MAX;
-        if needs {
-            inner.hold_timer = Some(inner.runs);
-        }
-        needs
+        let Inner { batching, in_flight, .. } = &mut *self.inner.lock();
+        batching.starts_hold_timer(in_flight.len())
     }
 
     /// Stops holding requests back if none has run since the timer's last call. That ends the timer, and returns whether
     /// the queue must be scheduled.
     pub(super) fn check_hold(&self) -> Option<bool> {
         let mut inner = self.inner.lock();
-        let runs = inner.runs;
-        if inner.hold_timer.replace(runs) != Some(runs) {
-            return None;
-        }
-        (inner.hold_timer, inner.is_overdue) = (None, true);
-        Some(inner.wants_turn())
+        inner.batching.ends_hold().then(|| inner.wants_turn())
     }
 
     /// Takes the outcome of a command: answers its request, or keeps it to run again.
@@ -486,9 +473,7 @@ impl Inner {
 
     /// Returns true if the queue must be scheduled now, and notes that it is.
     fn wants_turn(&mut self) -> bool {
-        let holding = if self.is_overdue { 0 } else { self.in_flight.len() };
-        let worth_it = is_worth_a_turn(self.waiting.len(), holding)
-            || self.cost.saturating_mul(self.waiting.len() as u32) >= WORTHWHILE_TIME;
+        let worth_it = self.batching.begins_turn(self.waiting.len(), self.in_flight.len());
         let wants = !self.scheduled && !self.blocked && self.has_room() && worth_it;
         self.scheduled |= wants;
         wants
@@ -543,14 +528,6 @@ fn at_revision(result: CallResult, revision: u64) -> CallResult {
         Ok(answer) => Ok(Response { revision, ..answer }),
         Err(failure) => Err(Failure::at(revision, failure.error)),
     }
-}
-
-/// Returns true if this many waiting requests should run now. A few requests beside many commands in flight wait for more,
-/// until those commands have their outcome or the hold times out: every turn costs a round of messages and syncs, which is most
-/// of a loaded node's work. A request that finds hardly anything in flight never waits. And turns grow with the time that a
-/// commit takes, until no request waits.
-pub(super) fn is_worth_a_turn(waiting: usize, in_flight: usize) -> bool {
-    waiting > 0 && (in_flight < UNBATCHED_MAX || waiting >= QUEUED_PER_IN_FLIGHT * in_flight)
 }
 
 #[cfg(test)]

@@ -32,10 +32,11 @@
 //! | [`request`] | a queued request, and the way of its result to the caller |
 //! | [`response_queue`] | the responses of a caller who makes many calls at once |
 //! | [`bucket_queue`] | one bucket's requests: waiting, in flight, failed; what an outcome means for them |
+//! | [`batching`] | the rules that decide when a turn begins and ends |
 //! | [`waiting`] | the order of every queue, also under overload |
 //! | [`shedding`] | the signs of overload, for health |
 //! | [`turn`] | one turn of a bucket on a thread: run its requests, propose what they wrote |
-//! | [`suspended`] | the requests that wait for a fetch, a password hash or the disk between two runs |
+//! | [`features`], [`suspended`] | optional features, and the requests that wait for them or for the disk between two runs |
 //! | [`inline`] | short read-only calls, on the thread that has received them |
 //! | [`pool`] | buckets take turns on a few threads; long scripts move to slow ones |
 //! | [`readers`] | scripts that do not write, on every node; they need no order |
@@ -53,9 +54,11 @@
 //! - **No bucket holds up another.** A bucket runs one request at a time, its queue is bounded, and buckets take turns. A
 //!   request that runs long gives its thread's place away.
 
+mod batching;
 mod bucket_queue;
 mod bucket_queues;
 mod disk_reads;
+mod features;
 mod inline;
 mod pool;
 mod proposals;
@@ -76,12 +79,14 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::{mpsc, oneshot, watch};
 
+use batching::Batching;
 use bucket_queue::{Enqueued, EnqueuedMany};
 use bucket_queues::BucketQueues;
 pub use disk_reads::DiskReads;
+pub use features::FeatureSettings;
+use features::Features;
 use kvdb_core::clock::ClockAndRandom;
 use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::transaction::derived::rank_cache::RankCache;
 use kvdb_core::kv::{BucketId, IdempotencyKey, ScriptName};
 use kvdb_engine::eval::{
     self, Agenda, Allowed, BucketRequest, CallResult, Gate, Request, Stats, StepResult,
@@ -96,9 +101,7 @@ use request::{QueuedRequest, Reply, Unconfirmed};
 pub use response_queue::{ResponseQueue, is_rejection};
 pub use shedding::Shedding;
 pub use suspended::fetches::Fetcher;
-use suspended::fetches::Fetches;
 pub use suspended::open_sends::{Counted, OpenSends};
-use suspended::passwords::Passwords;
 use trace::Stage;
 pub use trace::Trace;
 
@@ -109,8 +112,6 @@ const NODE_REQUESTS_MAX: usize = 32_768;
 /// Further places, for the buckets that have fewer than [`QUIET_REQUESTS`].
 const NODE_RESERVE: usize = 4096;
 const QUIET_REQUESTS: usize = 64;
-/// Buckets that have a cache of index entries, of up to 4 MiB each.
-const RANKING_BUCKETS_MAX: usize = 8;
 /// The wait beyond which a call counts as queued.
 const QUEUED_TIME: Duration = Duration::from_millis(100);
 /// Pause of a caller with many calls before it asks again whether there is room for the next one.
@@ -135,10 +136,8 @@ pub struct Settings {
     pub slow_after: Duration,
     /// The limits of requests.
     pub limits: eval::Limits,
-    /// The cost of new password hashes.
-    pub hash_cost: script::HashCost,
-    /// Sends the requests of `kvdb.fetch`.
-    pub fetcher: Fetcher,
+    /// The settings of optional features.
+    pub features: FeatureSettings,
 }
 
 /// A request, with the `Idempotency-Key` that its caller gave it.
@@ -151,16 +150,12 @@ pub type ReadyTerm = watch::Receiver<Option<u64>>;
 pub struct Executor {
     queues: BucketQueues,
     pool: Pool,
-    passwords: Passwords,
-    fetches: Fetches,
+    features: Features,
     shedding: Arc<Shedding>,
     disk_reads: Arc<DiskReads>,
     slow_scripts: SlowScripts,
     gate: Gate,
-    /// The cached index entries of the buckets that compute ranks, by bucket and term.
-    rank_caches: quick_cache::sync::Cache<(BucketId, u64), RankCache>,
     agenda: Agenda,
-    open_sends: OpenSends,
     state: Arc<State>,
     proposer: Proposer,
     ready: ReadyTerm,
@@ -200,15 +195,12 @@ impl Executor {
         let executor = Arc::new(Executor {
             queues: BucketQueues::default(),
             pool: Pool::new(settings.threads, settings.slow_max),
-            passwords: Passwords::new((settings.threads / 2).max(1), Arc::clone(&shedding)),
-            fetches: Fetches::new(Arc::clone(&settings.fetcher), Arc::clone(&shedding)),
+            features: Features::new(&settings, &shedding),
             slow_scripts: SlowScripts::new(settings.slow_after),
             gate: Gate::default(),
-            rank_caches: quick_cache::sync::Cache::new(RANKING_BUCKETS_MAX),
             disk_reads: Arc::new(DiskReads::new(Arc::clone(&shedding))),
             shedding,
             agenda: Agenda::default(),
-            open_sends: OpenSends::default(),
             state,
             proposer,
             ready,
@@ -223,7 +215,7 @@ impl Executor {
             runtime: tokio::runtime::Handle::current(),
             running_threads: watch::Sender::new(()),
         });
-        suspended::passwords::start(&executor)?;
+        Features::start(&executor)?;
         for number in 0..disk_reads::THREADS {
             executor
                 .spawn_thread(format!("disk-{number}"), |executor| executor.disk_reads.serve())?;
@@ -283,20 +275,14 @@ impl Executor {
         }
     }
 
-    /// The outbound requests that a planned handover waits for.
-    pub fn open_sends(&self) -> &OpenSends {
-        &self.open_sends
-    }
-
     /// Returns true if a script is known to need the slow lane.
     pub fn is_slow(&self, bucket: BucketId, script: &ScriptName) -> bool {
         self.slow_scripts.contains(bucket, script.as_str())
     }
 
-    /// Records the round trip to a quorum. If that is short, slow commits are due to the processor or the disk, and larger
-    /// batches are worth their wait.
+    /// Records the round trip to a quorum.
     pub fn note_round_trip(&self, time: Duration) {
-        self.is_distant.store(time > 2 * turn::HOLD_TIME, Ordering::Relaxed);
+        self.is_distant.store(Batching::is_distant(time), Ordering::Relaxed);
     }
 
     /// Sets the commands that the space on the disks allows from now on.
@@ -317,7 +303,8 @@ impl Executor {
         idempotency_key: Option<IdempotencyKey>,
     ) -> impl Future<Output = CallResult> {
         // The request is queued outside of the future, which would otherwise carry a copy of it.
-        let ((reply, answer), trace) = (oneshot::channel(), Trace::current());
+        let (reply, answer) = oneshot::channel();
+        let trace = Trace::current();
         trace.iter().for_each(|trace| trace.reach(Stage::Queued));
         let queued = self.admit(bucket).and_then(|admitted| {
             let queued = self.queued((request, idempotency_key), Reply::Single(reply), admitted);
@@ -427,7 +414,7 @@ impl Executor {
     /// Stops the threads once they are idle.
     pub fn stop(&self) {
         self.pool.stop();
-        self.passwords.stop();
+        self.features.stop();
         self.disk_reads.stop();
     }
 

@@ -8,10 +8,8 @@ use kvdb_replica::raft::Proposal;
 use parking_lot::Mutex;
 
 use super::Executor;
+use super::batching::TURN_TIME_MAX;
 use super::bucket_queue::BucketQueue;
-
-/// Time after which a turn ends, and after which a long script no longer holds back the commands before it.
-pub(super) const TURN_TIME_MAX: Duration = Duration::from_millis(2);
 
 /// The proposals of a turn, which are sent together. Sent one at a time, the first would have a sync and a round of
 /// messages of its own, and the others would wait for it.

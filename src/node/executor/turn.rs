@@ -15,38 +15,28 @@ use kvdb_core::error::{Error, Missing, Result};
 use kvdb_core::kv::{Command, CommandId, DIRECTORY, Effect, Overlay};
 use kvdb_core::mutant::{self, Mutant};
 use kvdb_engine::eval::{self, CallResult, Context, Evaluation, Output, Wake, Written};
-use kvdb_engine::script::{Entropy, Suspension, Vm, Watchdog};
+use kvdb_engine::script::{Entropy, Vm, Watchdog};
 use kvdb_replica::raft::{Proposal, ProposalOutcome};
 use kvdb_replica::storage::memory_only;
 
 use super::Executor;
-use super::bucket_queue::{BucketQueue, NextStep, Taken, UNBATCHED_MAX};
+use super::batching::{Batching, HOLD_TIME, TURN_REQUESTS_ALONE, TurnSoFar};
+use super::bucket_queue::{BucketQueue, NextStep, Taken};
 use super::pool::stopwatch::Stopwatch;
 use super::pool::{Lane, threads};
-use super::proposals::{TURN_TIME_MAX, TurnProposals};
+use super::proposals::TurnProposals;
 use super::request::{QueuedRequest, Unconfirmed};
-use super::suspended::{fetches, prefetch};
+use super::suspended::prefetch;
 use super::trace::Stage;
 use super::turn_snapshot::TurnSnapshot;
 
-/// Maximum requests of a turn while another bucket waits.
-const TURN_REQUESTS_MAX: usize = 64;
-/// The same if none waits. The requests of a turn are committed together, so a longer turn costs less for each of them.
-const TURN_REQUESTS_ALONE: usize = 512;
-/// The time of a turn if no other bucket waits. If its requests have all queued for longer, it may take that long, up to the maximum.
-/// Costly calls thus share a commit as cheap ones do, and a call that has not queued is not delayed.
-const TURN_TIME_ALONE: Duration = Duration::from_millis(8);
-const PATIENCE_MAX: Duration = Duration::from_millis(40);
-/// The turns that a thread begins within this time send their proposals together.
-const SHARED_TIME_MAX: Duration = Duration::from_millis(1);
 /// Pause before a refused bucket tries again. An election takes longer; a short loss of contact does not.
 const REFUSED_PAUSE: Duration = Duration::from_millis(25);
-/// If the round trip to a quorum is long, requests wait one to two times this for a batch.
-pub(super) const HOLD_TIME: Duration = Duration::from_millis(4);
 
 /// Runs turns on an executor thread, one bucket after another.
 pub(super) fn run_turns(executor: &Arc<Executor>, lane: Lane) {
-    let (mut vm, proposals) = (None, Arc::new(TurnProposals::new(executor)));
+    let mut vm = None;
+    let proposals = Arc::new(TurnProposals::new(executor));
     threads::serve(&executor.pool, lane, |mut queue, lane| {
         let begun = Instant::now();
         loop {
@@ -60,13 +50,12 @@ pub(super) fn run_turns(executor: &Arc<Executor>, lane: Lane) {
             if turn.run() == Ended::HandedOver {
                 return;
             }
-            let may_continue = lane.get() == Lane::Fast && begun.elapsed() < SHARED_TIME_MAX;
+            let may_continue = lane.get() == Lane::Fast && Batching::adds_turn(begun.elapsed());
             let Some(next) = may_continue.then(|| executor.pool.try_next()).flatten() else {
                 break;
             };
             proposals.end_later(std::mem::replace(&mut queue, next));
-            // Quiet buckets do not wait for the turn of a busy one.
-            if queue.load() >= UNBATCHED_MAX {
+            if Batching::is_busy(queue.load()) {
                 proposals.send();
             }
         }
@@ -145,43 +134,44 @@ impl Turn<'_> {
             self.queue.reject_waiting();
             return Ended::Here;
         };
-        let (mut snapshot, mut now, shedding) = (None, begun, &self.executor.shedding);
-        let (mut patience, mut runs) = (PATIENCE_MAX, 0);
+        let mut snapshot = None;
+        let mut so_far = TurnSoFar::default();
+        let mut now = begun;
         for number in 1..=TURN_REQUESTS_ALONE {
-            let (queued, overlay) = match self
-                .queue
-                .take(term, now, shedding, |queued| self.is_for_this_lane(queued))
-            {
-                Taken::Request(queued, overlay) => (queued, overlay),
-                Taken::NotAccepted if self.lane.get() == Lane::Fast => {
-                    if self.hand_over(term) {
-                        return Ended::HandedOver;
+            let accepts = |queued: &_| self.is_for_this_lane(queued);
+            let (queued, overlay) =
+                match self.queue.take(term, now, &self.executor.shedding, accepts) {
+                    Taken::Request(queued, overlay) => (queued, overlay),
+                    Taken::NotAccepted if self.lane.get() == Lane::Fast => {
+                        if self.hand_over(term) {
+                            return Ended::HandedOver;
+                        }
+                        continue;
                     }
-                    continue;
-                }
-                Taken::NotAccepted | Taken::Nothing => break,
-            };
+                    Taken::NotAccepted | Taken::Nothing => break,
+                };
             if self.queue.bucket == DIRECTORY || overlay.is_placing() {
                 // Deletions of buckets change the directory too, and do not go through its queue.
                 snapshot = None;
             }
-            (patience, runs) = (patience.min(now - queued.arrived), runs + 1);
+            let patience = Batching::add_to_turn(&mut so_far, now - queued.arrived);
             self.proposals.begin_run(patience);
             self.run_request(term, queued, overlay, &mut snapshot);
             now = Instant::now();
-            let elapsed = now - begun;
-            let is_long = number >= TURN_REQUESTS_MAX || elapsed > TURN_TIME_MAX;
-            let others_wait = || {
-                self.lane.get() != Lane::Fast
-                    || self.proposals.has_earlier_turns()
-                    || self.executor.pool.has_ready_bucket()
-            };
-            if elapsed > TURN_TIME_ALONE.max(patience) || (is_long && others_wait()) {
+            so_far.elapsed = now - begun;
+            if Batching::ends_turn(&so_far, number, || self.others_wait()) {
                 break;
             }
         }
-        self.queue.note_cost((now - begun).checked_div(runs).unwrap_or_default());
+        self.queue.note_turn(&so_far);
         Ended::Here
+    }
+
+    /// Returns true if a longer turn may delay another bucket.
+    fn others_wait(&self) -> bool {
+        self.lane.get() != Lane::Fast
+            || self.proposals.has_earlier_turns()
+            || self.executor.pool.has_ready_bucket()
     }
 
     /// Returns true if this thread's lane runs such a request.
@@ -217,12 +207,12 @@ impl Turn<'_> {
     ) {
         if snapshot.is_some() {
             // Only from the second request on: a turn with one request would fill the cache in vain.
-            overlay.share_call_cache();
+            overlay.caches.share_between_calls();
         } else {
             match TurnSnapshot::of(self.queue.bucket, self.executor.state.view()) {
                 Ok(Some(found)) => {
                     overlay.trim(&found.meta);
-                    overlay.rank_cache = self.executor.rank_caches.get(&(self.queue.bucket, term));
+                    self.executor.features.lend_caches(&mut overlay, self.queue.bucket, term);
                     *snapshot = Some(found);
                 }
                 Ok(None) => {
@@ -237,7 +227,8 @@ impl Turn<'_> {
             }
         }
         let Some(TurnSnapshot { view, meta }) = snapshot else { return };
-        let (executor, bucket) = (self.executor, self.queue.bucket);
+        let executor = self.executor;
+        let bucket = self.queue.bucket;
         let stopwatch =
             Rc::new(Stopwatch::start(self.proposals, &self.lane, self.queue.credit.get()));
         let mut context = Context {
@@ -284,29 +275,17 @@ impl Turn<'_> {
         mut queued: QueuedRequest,
         Evaluation { mut overlay, output, step, wake }: Evaluation,
     ) {
-        let (executor, bucket) = (self.executor, self.queue.bucket);
+        let executor = self.executor;
+        let bucket = self.queue.bucket;
         queued.reply.note_run(&output, step);
         wake.after_run(&executor.agenda, bucket);
-        if std::mem::take(&mut overlay.wants_rank_cache) {
-            executor
-                .rank_caches
-                .insert((bucket, term), overlay.rank_cache.get_or_insert_default().clone());
-        }
+        executor.features.keep_caches(&mut overlay, bucket, term);
         match output {
-            Output::Wrote(written, answer) => {
-                self.propose((queued, answer), written, wake, overlay)
-            }
+            Output::Wrote(written, answer) => self.propose(queued, answer, written, wake, overlay),
             Output::Read(answer) => self.respond_to_read(term, queued, answer, overlay),
             Output::Suspended(work) => {
                 self.queue.return_overlay(overlay);
-                let passwords = &executor.passwords;
-                match work {
-                    Suspension::Password(input) => passwords.submit(bucket, queued, Some(input)),
-                    Suspension::Digest => passwords.submit(bucket, queued, None),
-                    Suspension::Fetch(fetch) => {
-                        fetches::submit(self.executor, self.queue, queued, *fetch)
-                    }
-                }
+                executor.suspend(self.queue, queued, work);
             }
             Output::Refused(error) => {
                 self.queue.return_overlay(overlay);
@@ -328,7 +307,8 @@ impl Turn<'_> {
     /// Proposes the command of a request, and lets the next request run on its writes.
     fn propose(
         &self,
-        (queued, answer): (QueuedRequest, CallResult),
+        queued: QueuedRequest,
+        answer: CallResult,
         written: Written,
         wake: Wake,
         mut overlay: Overlay,
@@ -345,7 +325,7 @@ impl Turn<'_> {
             && matches!(written.command.effect, Effect::Write(_));
         written.add_to(&mut overlay);
         let revision = overlay.revision();
-        let Some(is_first) = self.queue.put_in_flight((queued, answer), overlay, id, payload.len())
+        let Some(is_first) = self.queue.put_in_flight(queued, answer, overlay, id, payload.len())
         else {
             return;
         };
@@ -354,7 +334,8 @@ impl Turn<'_> {
         if holds_others {
             self.executor.pool.begin_commit();
         }
-        let (executor, queue) = (Arc::clone(self.executor), Arc::clone(self.queue));
+        let executor = Arc::clone(self.executor);
+        let queue = Arc::clone(self.queue);
         let done = move |outcome| {
             wake.after_outcome(&executor.agenda, queue.bucket);
             settle(&executor, queue, id, outcome);

@@ -3,17 +3,10 @@
 use std::time::Duration;
 
 use futures::FutureExt;
-use kvdb_core::api::{ErrorCode, ScriptFailure};
 use kvdb_core::error::{Error, Failure, Missing, Result};
 use kvdb_core::failpoint;
-use kvdb_core::kv::{
-    BucketId, BucketMeta, BucketName, DIRECTORY, HostName, IdempotencyKey, Operation, Placement,
-    PolicyPatch, ScriptName, idempotency, store,
-};
-use kvdb_engine::eval::{
-    BucketRequest, CallResult, FailedRun, LogPage, LogPosition, Maintenance, Problem, ScriptStats,
-    Usage,
-};
+use kvdb_core::kv::{BucketId, BucketName, IdempotencyKey, Operation, idempotency, store};
+use kvdb_engine::eval::{BucketRequest, CallResult};
 
 use super::Group;
 use crate::executor::Shedding;
@@ -92,55 +85,6 @@ impl Group {
         }
     }
 
-    /// Creates a bucket; only on the leader. The answer's revision is the bucket's first.
-    pub async fn create_bucket(
-        &self,
-        name: BucketName,
-        policy: PolicyPatch,
-        idempotency_key: Option<IdempotencyKey>,
-    ) -> CallResult {
-        self.ready().await?;
-        let mut answer = self
-            .run(DIRECTORY, BucketRequest::CreateBucket(name, policy.into()), idempotency_key)
-            .await?;
-        let name = BucketName::parse(&String::from_utf8_lossy(&answer.body))?;
-        let created = self.local_meta(&name)?;
-        if answer.idempotency_replayed {
-            // The first revision is the bucket's number, which is known only once the creation is applied.
-            answer.revision =
-                created.as_ref().map_or(0, |(id, meta)| id.0.max(meta.placement().history_start));
-        }
-        // Older commands assume that a bucket starts at the log's index or at the directory's revision.
-        let directory = store::meta(&self.0.state.latest(), DIRECTORY)?.unwrap_or_default();
-        if let Some((id, _)) =
-            created.filter(|(id, _)| answer.revision > id.0.max(directory.revision))
-        {
-            // The bucket exists, so its creation must not be reported as failed.
-            _ = self.run(id, BucketRequest::RecordRevision, None).await;
-        }
-        Ok(answer)
-    }
-
-    /// Binds a host to a bucket, or removes it; only on the leader.
-    pub async fn bind_host(&self, host: HostName, bucket: Option<BucketName>) -> CallResult {
-        self.ready().await?;
-        self.run(DIRECTORY, BucketRequest::BindHost(host, bucket), None).await
-    }
-
-    /// Sets the cluster's version; only on the leader. The caller has asked all members whether they know it.
-    pub async fn set_cluster_version(&self, to: u32) -> Result<()> {
-        self.ready().await?;
-        let request = BucketRequest::Maintenance(Maintenance::RaiseVersion(to));
-        self.run(DIRECTORY, request, None).await.map(drop).map_err(|failure| failure.error)
-    }
-
-    /// Records that the times of the next writes may be far behind; only on the leader.
-    pub(crate) async fn note_clock_doubt(&self) -> Result<()> {
-        self.ready().await?;
-        let request = BucketRequest::Maintenance(Maintenance::NoteClockDoubt);
-        self.run(DIRECTORY, request, None).await.map(drop).map_err(|failure| failure.error)
-    }
-
     /// Queues a request at once. The future waits for its outcome.
     pub(crate) fn run(
         &self,
@@ -198,52 +142,6 @@ impl Group {
             .ok_or_else(|| Error::not_found(Missing::Bucket, name.as_str()))
     }
 
-    /// A bucket's number and meta row in this node's own state.
-    fn local_meta(&self, name: &BucketName) -> Result<Option<(BucketId, BucketMeta)>> {
-        let state = self.0.state.latest();
-        let Some(id) = store::bucket_id(&state, name)? else { return Ok(None) };
-        Ok(store::meta(&state, id)?.map(|meta| (id, meta)))
-    }
-
-    /// The placement of a bucket that does not serve clients, by this node's own state.
-    pub fn unserved(&self, name: &BucketName) -> Option<(BucketId, Box<Placement>)> {
-        // After an error, the request meets it again on its usual way.
-        let (id, meta) = store::unserved(&self.0.state.latest(), name).ok()??;
-        Some((id, meta.placed?))
-    }
-
-    /// The last failures of a script on this node, oldest first.
-    pub fn script_failures(&self, bucket: BucketId, name: &ScriptName) -> Vec<ScriptFailure> {
-        let node = self.0.host.identity.node_id;
-        let failures = self.0.script_stats.failures.of(bucket, name).into_iter();
-        failures.map(|run| describe_failure(node, run)).collect()
-    }
-
-    /// The log entries of a bucket on this node.
-    pub fn logs(&self, bucket: BucketId, after: Option<LogPosition>) -> LogPage {
-        self.0.script_stats.logs.read(bucket, after)
-    }
-
-    /// The attempts of a bucket's jobs that this node has made.
-    pub fn job_runs(&self, bucket: BucketId, after: Option<LogPosition>) -> LogPage {
-        self.0.script_stats.runs.read(bucket, after)
-    }
-
-    /// Returns true if a trigger has failed lately on this node, or an expiry that it has postponed still waits.
-    pub fn has_failing_trigger(&self) -> bool {
-        self.0.script_stats.has_failing_trigger()
-    }
-
-    /// The time since which a job in a bucket's work queues has been failing, if it has failed on this node.
-    pub fn job_failing_since(&self, view: &dyn store::View, bucket: BucketId) -> Option<u64> {
-        self.0.script_stats.job_failing_since(view, bucket)
-    }
-
-    /// The load of each bucket on this node.
-    pub fn usage(&self) -> &Usage {
-        &self.0.script_stats.usage
-    }
-
     /// Rejects a bucket's queued calls, because there is no memory for their responses.
     pub fn shed_queued(&self, bucket: BucketId) {
         self.0.executor.shed_queued(bucket);
@@ -252,33 +150,5 @@ impl Group {
     /// The signs of overload on this node.
     pub fn shedding(&self) -> &Shedding {
         self.0.executor.shedding()
-    }
-
-    /// The counts of a script's calls on this node.
-    pub fn script_stats(&self, bucket: BucketId, name: &ScriptName) -> ScriptStats {
-        self.0.script_stats.of(bucket, name)
-    }
-}
-
-fn describe_failure(node: u64, run: FailedRun) -> ScriptFailure {
-    let FailedRun { time, version, caller, request, problem } = run;
-    let error = problem.to_string();
-    let (status, traceback) = match problem {
-        Problem::RejectedWrites(status, _) => (status, None),
-        Problem::Error(error) => {
-            let status =
-                if request.is_some() { 500 } else { ErrorCode::of(&error).status().as_u16() };
-            (status, if let Error::Script { traceback, .. } = error { traceback } else { None })
-        }
-    };
-    ScriptFailure {
-        time,
-        node,
-        version,
-        caller: caller.to_owned(),
-        status,
-        error,
-        traceback,
-        request,
     }
 }

@@ -17,6 +17,8 @@
 //! | to | see |
 //! |---|---|
 //! | write or run a script, on the leader | [`calls`] |
+//! | create a bucket, or change another entry of the directory | [`directory`] |
+//! | read the logs and counts of scripts | [`diagnostics`] |
 //! | learn who leads, hand a request to the leader | [`leader`] |
 //! | read, on any node | [`read`], [`readonly`] |
 //!
@@ -35,7 +37,9 @@
 
 mod calls;
 mod credentials;
+mod diagnostics;
 mod digests;
+mod directory;
 mod disk;
 pub(crate) mod driver;
 mod freshness;

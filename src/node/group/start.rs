@@ -251,8 +251,7 @@ fn settings(config: &Config, host: &NodeContext, fetcher: Fetcher) -> executor::
         threads: config.executor_threads,
         slow_max: SLOW_SCRIPTS_MAX,
         slow_after: SLOW_AFTER,
-        hash_cost: host.hash_cost,
-        fetcher,
+        features: executor::FeatureSettings { hash_cost: host.hash_cost, fetcher },
         limits: eval::Limits {
             script: script::Limits {
                 fuel: config.script_fuel,

@@ -13,13 +13,13 @@ use kvdb_core::error::Result;
 use kvdb_core::kv::limits::{SWEEP_ROWS_MAX, SWEEP_ROWS_MIN};
 use kvdb_core::kv::{BucketId, BucketMeta, BucketName, DIRECTORY, SharedView, store, transaction};
 use kvdb_engine::eval::{BucketRequest, Maintenance, StepResult};
-use kvdb_replica::metrics;
 use tokio::sync::Semaphore;
 
 use super::Group;
 use super::driver::{Progress, Work};
 use super::runner::Next;
 use crate::config::Task;
+use crate::metrics;
 
 /// Buckets that are swept at the same time: a bucket with a long-running script holds up no other.
 const BUCKETS_AT_A_TIME: usize = 64;

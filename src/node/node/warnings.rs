@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use kvdb_core::api::WarningKind;
 use kvdb_replica::dns::Names;
-use kvdb_replica::metrics;
 use kvdb_replica::peer::{HELLO, NodeId};
 use kvdb_replica::raft::HoldLimit;
 
 use super::Node;
 use super::peer_messages::Hello;
 use crate::group::Next;
+use crate::metrics;
 
 const LOG: &str = "kvdb::node::warnings";
 /// A warning about rejected requests lasts this long after the last one.

@@ -19,13 +19,13 @@ use kvdb_core::kv::{App, REFUSED_WRITES, Response, ScriptName, Transaction};
 use kvdb_core::mutant::{self, Mutant};
 use kvdb_engine::eval::{LogKind, Logged};
 use kvdb_engine::script::{AppRequest, HttpRequest, ScriptCall};
-use kvdb_replica::metrics;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 
 use crate::group::{Group, ViewRun};
+use crate::metrics;
 
 /// Maximum size of all entries, and of one.
 const BYTES_MAX: u64 = 32 << 20;

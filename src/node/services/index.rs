@@ -9,11 +9,11 @@ use kvdb_core::kv::migration::{Migration, MigrationState};
 use kvdb_core::kv::{BucketId, ScriptName, SharedView, store, transaction};
 use kvdb_engine::eval::{BatchTime, BucketRequest};
 use kvdb_engine::script::{CallKind, HttpRequest, ScriptCall};
-use kvdb_replica::metrics;
 use tokio::sync::Semaphore;
 
 use crate::group::driver::{Progress, Work};
 use crate::group::{Group, Next};
+use crate::metrics;
 
 /// Buckets that take a step at the same time.
 const BUCKETS_AT_A_TIME: usize = 8;

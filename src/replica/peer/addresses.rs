@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use kvdb_core::error::{Error, Result};
+use kvdb_rows::error::{Error, Result};
 use parking_lot::RwLock;
 use tokio::net::TcpStream;
 

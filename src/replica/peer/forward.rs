@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::header::{CONNECTION, CONTENT_LENGTH, HOST, TRANSFER_ENCODING, UPGRADE};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
-use kvdb_core::error::{Error, Result};
+use kvdb_rows::error::{Error, Result};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 

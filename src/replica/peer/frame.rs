@@ -5,8 +5,8 @@ use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
 use futures::Stream;
-use kvdb_core::encoding::{self, LENGTH_BYTES};
-use kvdb_core::error::{Error, Result};
+use kvdb_rows::encoding::{self, LENGTH_BYTES};
+use kvdb_rows::error::{Error, Result};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -91,7 +91,7 @@ mod tests {
     use futures::StreamExt;
     use futures::executor::block_on;
     use futures::stream;
-    use kvdb_core::testing::{corrupted, corruption, fuzz};
+    use kvdb_rows::testing::{corrupted, corruption, fuzz};
     use proptest::collection::vec;
     use proptest::prelude::*;
 

@@ -6,7 +6,7 @@
 //! replaced is refused instead of being taken as meant. It is not encryption: turn on TLS, or run
 //! peers on a network that you trust.
 //!
-//! The fifth word is the sender's version ([`kvdb_core::version`]). Nodes of version 1 send four words, and ignore a fifth.
+//! The fifth word is the sender's version ([`kvdb_rows::version`]). Nodes of version 1 send four words, and ignore a fifth.
 //!
 //! **The secret is exchanged one node at a time.** A node that knows two secrets signs with both, in a header each, and takes
 //! a request if one signature fits one of its secrets. So it understands nodes with either. Nodes of version 1 read
@@ -17,8 +17,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use hmac::{Hmac, KeyInit, Mac};
 use http::{HeaderMap, HeaderName, HeaderValue};
-use kvdb_core::error::{Error, Result};
-use kvdb_core::version::{FIRST, VERSION};
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::version::{FIRST, VERSION};
 use sha2::Sha256;
 
 use super::member::NodeId;

@@ -1,6 +1,6 @@
 //! An error on its way to another node.
 
-use kvdb_core::error::{Error, IS_A_COPY, Missing};
+use kvdb_rows::error::{Error, IS_A_COPY, Missing};
 use serde::{Deserialize, Serialize};
 
 /// An error as one node sends it to another: errors on which the caller acts keep their kind, the others

@@ -3,10 +3,10 @@
 //! One batch writes the effects of entries together with their position, so the two can never disagree: a
 //! view of the state, a checkpoint or a state after a crash says by itself which entry it stands at.
 
-use kvdb_core::encoding;
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::keyspace::APPLIED;
-use kvdb_core::kv::{Get, Store};
+use kvdb_rows::encoding;
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::kv::keyspace::APPLIED;
+use kvdb_rows::kv::{Get, Store};
 use serde::{Deserialize, Serialize};
 
 use super::types::{LogId, SnapshotMeta, StoredMembership};

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt};
-use kvdb_core::mutant::{self, Mutant};
+use kvdb_rows::mutant::{self, Mutant};
 use openraft::ServerState;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};

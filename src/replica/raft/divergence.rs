@@ -9,11 +9,11 @@
 //! A leader that starts from an old copy wins its earlier terms again, and reuses their IDs. Three more signs reveal that: it sends
 //! another command under a known ID, its log ends before an applied ID, or it leads an earlier term than it has led before.
 
-use kvdb_core::error::Result;
-use kvdb_core::kv::store::cluster_version;
-use kvdb_core::kv::{Get, Store};
-use kvdb_core::mutant::{self, Mutant};
-use kvdb_core::{encoding, version};
+use kvdb_rows::error::Result;
+use kvdb_rows::kv::store::cluster_version;
+use kvdb_rows::kv::{Get, Store};
+use kvdb_rows::mutant::{self, Mutant};
+use kvdb_rows::{encoding, version};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 

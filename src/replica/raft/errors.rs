@@ -1,6 +1,6 @@
 //! Errors of openraft as errors of KVdb.
 
-use kvdb_core::error::Error;
+use kvdb_rows::error::Error;
 use openraft::errors::ForwardToLeader;
 
 use super::types::TypeConfig;

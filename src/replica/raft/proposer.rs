@@ -9,9 +9,9 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
-use kvdb_core::error::Error;
-use kvdb_core::failpoint;
-use kvdb_core::kv::Outcome;
+use kvdb_rows::error::Error;
+use kvdb_rows::failpoint;
+use kvdb_rows::kv::Outcome;
 use openraft::raft::WriteOption;
 use tokio::runtime::Handle;
 

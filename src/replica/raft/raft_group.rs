@@ -10,9 +10,9 @@ use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
-use kvdb_core::error::{Error, Result};
-use kvdb_core::mutant::{self, Mutant};
-use kvdb_core::progress::Progress;
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::mutant::{self, Mutant};
+use kvdb_rows::progress::Progress;
 use openraft::async_runtime::WatchReceiver;
 use openraft::storage::RaftLogStorage;
 use parking_lot::Mutex;

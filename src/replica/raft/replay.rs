@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use kvdb_core::encoding;
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::{self, BucketMeta, Command, DIRECTORY, Store, store};
+use kvdb_rows::encoding;
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::kv::{self, BucketMeta, Command, DIRECTORY, Store, store};
 use openraft::storage::{RaftLogReader, RaftLogStorage};
 
 use super::applied::{Position, applied_entry, read_applied};

@@ -1,6 +1,6 @@
 //! Checks that the parts of a data directory belong together. A start and `kvdb backup verify` share them.
 
-use kvdb_core::error::{Error, Result};
+use kvdb_rows::error::{Error, Result};
 
 use super::applied::applied_index;
 use super::log::LogStore;

@@ -39,12 +39,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{FutureExt, Stream, StreamExt};
-use kvdb_core::encoding;
-use kvdb_core::error::{Error, Result};
-use kvdb_core::failpoint;
-use kvdb_core::kv::store::{cluster_version, parse_version};
-use kvdb_core::kv::{self, Command, Outcome, SharedView};
-use kvdb_core::mutant::{self, Mutant};
+use kvdb_rows::encoding;
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::failpoint;
+use kvdb_rows::kv::store::{cluster_version, parse_version};
+use kvdb_rows::kv::{self, Command, Outcome, SharedView};
+use kvdb_rows::mutant::{self, Mutant};
 use openraft::RaftSnapshotBuilder;
 use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftStateMachine};

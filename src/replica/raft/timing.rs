@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kvdb_core::error::{Error, Result};
+use kvdb_rows::error::{Error, Result};
 use openraft::{Config, SnapshotPolicy};
 
 use crate::storage::Pace;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 pub use crate::peer::{NodeId, Peer};
 use bytes::Bytes;
-use kvdb_core::kv::Outcome;
+use kvdb_rows::kv::Outcome;
 use openraft::RaftTypeConfig;
 use openraft::type_config::alias;
 use openraft::vote::RaftLeaderId;
@@ -95,7 +95,7 @@ pub(super) fn entry_bytes(entry: &Entry) -> usize {
     }
 }
 
-/// An encoded [`kvdb_core::kv::Command`].
+/// An encoded [`kvdb_rows::kv::Command`].
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Payload(pub Bytes);
 

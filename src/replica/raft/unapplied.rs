@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvdb_core::error::Result;
-use kvdb_core::kv::store::Pair;
-use kvdb_core::kv::{self, Get, SharedView, Store, View};
+use kvdb_rows::error::Result;
+use kvdb_rows::kv::store::Pair;
+use kvdb_rows::kv::{self, Get, SharedView, Store, View};
 
 use super::applied::applied_index;
 use super::log::LogStore;
@@ -103,7 +103,7 @@ impl View for Changed {
 
 #[cfg(test)]
 mod tests {
-    use kvdb_core::kv::memory::MemoryStore;
+    use kvdb_rows::kv::memory::MemoryStore;
 
     use super::*;
 

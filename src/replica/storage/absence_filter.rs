@@ -11,8 +11,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use kvdb_core::error::Result;
-use kvdb_core::kv::{Table, View, keyspace, store};
+use kvdb_rows::error::Result;
+use kvdb_rows::kv::{Table, View, keyspace, store};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -191,7 +191,7 @@ mod tests {
     use std::ops::Range;
 
     use bytes::Bytes;
-    use kvdb_core::kv::{BucketId, BucketMeta, Get, Key, Row, Store};
+    use kvdb_rows::kv::{BucketId, BucketMeta, Get, Key, Row, Store};
 
     use super::*;
     use crate::storage::batch::Batch;

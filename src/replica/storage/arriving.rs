@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
 use bytes::Bytes;
-use kvdb_core::error::Result;
-use kvdb_core::kv::store::Pair;
-use kvdb_core::kv::{Get, View};
+use kvdb_rows::error::Result;
+use kvdb_rows::kv::store::Pair;
+use kvdb_rows::kv::{Get, View};
 
 use super::db::{Db, storage_error};
 use super::view::SnapshotView;
@@ -93,7 +93,7 @@ mod tests {
     use std::fs;
     use std::sync::mpsc::channel;
 
-    use kvdb_core::kv::Store;
+    use kvdb_rows::kv::Store;
 
     use super::*;
     use crate::storage::{Checkpoint, DataDir, State, Tuning, is_table};

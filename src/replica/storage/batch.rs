@@ -6,10 +6,10 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvdb_core::error::Result;
-use kvdb_core::kv::Row;
-use kvdb_core::kv::store::{self, Get, Store};
-use kvdb_core::kv::{BucketId, BucketMeta, keyspace};
+use kvdb_rows::error::Result;
+use kvdb_rows::kv::Row;
+use kvdb_rows::kv::store::{self, Get, Store};
+use kvdb_rows::kv::{BucketId, BucketMeta, keyspace};
 use rocksdb::WriteBatch;
 
 use super::db::Db;

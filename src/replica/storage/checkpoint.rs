@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::store::Pair;
-use kvdb_core::kv::{Get, SharedView, View};
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::kv::store::Pair;
+use kvdb_rows::kv::{Get, SharedView, View};
 use parking_lot::Mutex;
 
 use super::arriving::needed_at;

@@ -148,7 +148,7 @@ mod tests {
     use std::thread::{scope, sleep};
     use std::time::{Duration, Instant};
 
-    use kvdb_core::error::Result;
+    use kvdb_rows::error::Result;
     use rocksdb::WriteBatch;
 
     use super::*;

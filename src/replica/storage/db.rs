@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use bytes::Bytes;
-use kvdb_core::error::{Error, MAKE_SPACE, Result};
-use kvdb_core::kv::Table;
+use kvdb_rows::error::{Error, MAKE_SPACE, Result};
+use kvdb_rows::kv::Table;
 use parking_lot::Mutex;
 use rocksdb::perf::{PerfStatsLevel, set_perf_stats};
 use rocksdb::properties::{ACTUAL_DELAYED_WRITE_RATE, IS_WRITE_STOPPED};

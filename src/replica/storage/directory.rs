@@ -4,9 +4,9 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use kvdb_core::encoding;
-use kvdb_core::error::{Error, Result};
-use kvdb_core::version::{self, FIRST};
+use kvdb_rows::encoding;
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::version::{self, FIRST};
 use serde::{Deserialize, Serialize};
 
 use super::kept_tables::KEPT;
@@ -251,7 +251,7 @@ pub(super) fn sync_parent(path: &Path) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use kvdb_core::version::VERSION;
+    use kvdb_rows::version::VERSION;
 
     use super::*;
 

@@ -5,7 +5,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use kvdb_core::error::Result;
+use kvdb_rows::error::Result;
 
 use super::db::storage_error;
 use super::kept_tables::is_table;

@@ -10,7 +10,7 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use kvdb_core::error::{Error, Result};
+use kvdb_rows::error::{Error, Result};
 
 /// Time between two tries.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -79,7 +79,7 @@ impl SpaceWaits {
 mod tests {
     use std::cell::Cell;
 
-    use kvdb_core::error::MAKE_SPACE;
+    use kvdb_rows::error::MAKE_SPACE;
 
     use super::*;
 

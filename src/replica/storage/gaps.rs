@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound::{Included, Unbounded};
 use std::sync::atomic::AtomicU64;
 
-use kvdb_core::kv::keyspace::{prefix_end, successor};
+use kvdb_rows::kv::keyspace::{prefix_end, successor};
 use parking_lot::Mutex;
 
 /// The work of scans on deleted rows since it was last reported.

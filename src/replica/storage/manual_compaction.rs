@@ -1,6 +1,6 @@
 //! The compactions that a node requests from RocksDB: to free the space of deleted rows, and to erase them.
 
-use kvdb_core::error::{Error, MAKE_SPACE, Result};
+use kvdb_rows::error::{Error, MAKE_SPACE, Result};
 use rocksdb::properties::{BACKGROUND_ERRORS, LIVE_SST_FILES_SIZE};
 use rocksdb::{BottommostLevelCompaction, CompactOptions, WriteOptions};
 
@@ -108,7 +108,7 @@ impl Db {
 
 #[cfg(test)]
 mod tests {
-    use kvdb_core::kv::Store;
+    use kvdb_rows::kv::Store;
 
     use crate::storage::{DataDir, State, Tuning};
 

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kvdb_core::error::Result;
 use kvdb_core::kv::golden::{Machine, run_scripts};
-use kvdb_core::kv::memory::MemoryStore;
-use kvdb_core::kv::store::View;
 use kvdb_core::kv::{self, *};
+use kvdb_rows::error::Result;
+use kvdb_rows::kv::memory::MemoryStore;
+use kvdb_rows::kv::store::View;
 use proptest::prelude::*;
 use tempfile::TempDir;
 
@@ -106,7 +106,7 @@ fn a_changed_meta_row_can_be_read_and_written_as_bytes() {
     let disk = Disk::new();
     let (bucket, mut batch) = (BucketId(7), disk.state().batch());
     let meta = |revision| BucketMeta { name: "demo".into(), revision, ..Default::default() };
-    let bytes = |revision| Bytes::from(kvdb_core::encoding::encode(&meta(revision)).unwrap());
+    let bytes = |revision| Bytes::from(kvdb_rows::encoding::encode(&meta(revision)).unwrap());
     let key = keyspace::meta_key(bucket);
     for revision in [1, 2] {
         batch.put_meta(bucket, meta(revision)).unwrap();
@@ -297,7 +297,7 @@ proptest! {
 
 #[test]
 fn a_batch_keeps_the_last_write_of_keys_that_begin_alike() {
-    use kvdb_core::kv::Store;
+    use kvdb_rows::kv::Store;
     let (disk, mut memory) = (Disk::new(), MemoryStore::default());
     let mut batch = disk.state().batch();
     for number in 0..200 {

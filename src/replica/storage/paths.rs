@@ -9,7 +9,7 @@ use std::os::fd::{AsRawFd, IntoRawFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use kvdb_core::error::Result;
+use kvdb_rows::error::Result;
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 

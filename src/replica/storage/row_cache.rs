@@ -25,8 +25,8 @@ use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
-use kvdb_core::encoding::shared_copy;
-use kvdb_core::kv::{BucketId, DECODED_ROW_BYTES_MAX, Table, keyspace};
+use kvdb_rows::encoding::shared_copy;
+use kvdb_rows::kv::{BucketId, DECODED_ROW_BYTES_MAX, Table, keyspace};
 use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -337,7 +337,7 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::AtomicBool;
 
-    use kvdb_core::kv::store::{Get, Store};
+    use kvdb_rows::kv::store::{Get, Store};
 
     use super::*;
     use crate::storage::batch::Batch;
@@ -389,7 +389,7 @@ mod tests {
     fn a_deleted_bucket_leaves_the_rows_of_others_cached() {
         let row_cache = RowCache::new(BYTES_DEFAULT);
         let [deleted, other] = [BucketId(7), BucketId(8)];
-        let key = |bucket| kvdb_core::kv::Row::policy().encode(bucket);
+        let key = |bucket| kvdb_rows::kv::Row::policy().encode(bucket);
         row_cache.insert(&key(deleted), Some(&"v".into()), 0);
         row_cache.insert(&key(other), Some(&"v".into()), 0);
         row_cache.begin_commit(None::<(Bytes, Option<Bytes>)>);
@@ -406,7 +406,7 @@ mod tests {
     fn idempotency_records_are_not_cached() {
         let (row_cache, key) = (
             RowCache::new(BYTES_DEFAULT),
-            kvdb_core::kv::Row::idempotency("i").encode(BucketId(1)),
+            kvdb_rows::kv::Row::idempotency("i").encode(BucketId(1)),
         );
         row_cache.insert(&key, None, 0);
         assert_eq!(row_cache.get(&key, 0), None);

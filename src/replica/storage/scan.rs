@@ -6,9 +6,9 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use kvdb_core::error::Result;
-use kvdb_core::kv::keyspace::successor;
-use kvdb_core::kv::store::{Get, Pair};
+use kvdb_rows::error::Result;
+use kvdb_rows::kv::keyspace::successor;
+use kvdb_rows::kv::store::{Get, Pair};
 use rocksdb::{DBRawIterator, ErrorKind, PerfContext, PerfMetric, ReadOptions};
 
 use super::db::storage_error;
@@ -16,7 +16,7 @@ use super::gaps::{Gaps, Range, ScanWork};
 use super::read_time::ReadTime;
 
 /// Tombstones and old versions in a row after which the iterator gives up. Tests get many gaps from few rows.
-const SKIPS_MAX: u64 = if kvdb_core::IN_UNIT_TESTS { 3 } else { 32 };
+const SKIPS_MAX: u64 = if kvdb_rows::IN_UNIT_TESTS { 3 } else { 32 };
 
 pub(super) type Snapshot<'db> = rocksdb::SnapshotWithThreadMode<'db, rocksdb::DB>;
 type Row = Option<(Bytes, Bytes)>;
@@ -220,7 +220,7 @@ fn tombstones_skipped() -> u64 {
 mod tests {
     use std::collections::{BTreeMap, VecDeque};
 
-    use kvdb_core::kv::{BucketId, SharedView, Store, Table, keyspace};
+    use kvdb_rows::kv::{BucketId, SharedView, Store, Table, keyspace};
     use proptest::prelude::Rng;
     use proptest::test_runner::{RngAlgorithm, TestRng};
 

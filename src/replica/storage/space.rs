@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use kvdb_core::error::Result;
+use kvdb_rows::error::Result;
 
 /// Bytes of a file system, as a process without special rights may use them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

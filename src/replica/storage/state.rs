@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::keyspace::APPLIED;
-use kvdb_core::kv::{Get, SharedView};
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::kv::keyspace::APPLIED;
+use kvdb_rows::kv::{Get, SharedView};
 use parking_lot::RwLock;
 
 use super::batch::Batch;
@@ -284,7 +284,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use bytes::Bytes;
-    use kvdb_core::kv::store::{Get, Store};
+    use kvdb_rows::kv::store::{Get, Store};
 
     use super::*;
 

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::SharedView;
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::kv::SharedView;
 
 use super::db::Db;
 use super::directory::DataDir;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvdb_core::error::Result;
-use kvdb_core::kv::store::{Get, Pair, View};
+use kvdb_rows::error::Result;
+use kvdb_rows::kv::store::{Get, Pair, View};
 
 use super::db::{Db, storage_error};
 use super::scan::{Snapshot, Source};

@@ -5,8 +5,8 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use kvdb_core::error::{Error, Result};
-use kvdb_core::mutant::{self, Mutant};
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::mutant::{self, Mutant};
 use rustix::fs::Mode;
 use rustix::process::{geteuid, umask};
 

@@ -1,6 +1,6 @@
 //! Reads the statements of a certificate.
 
-use kvdb_core::error::{Error, Result};
+use kvdb_rows::error::{Error, Result};
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer, X509Certificate};
 

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use kvdb_client::internal::tls::unusable;
-use kvdb_core::error::{Error, Result};
+use kvdb_rows::error::{Error, Result};
 use rustls::RootCertStore;
 use rustls::client::verify_server_name;
 use rustls::pki_types::pem::{self, PemObject};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use kvdb_core::error::{Error, Result};
+use kvdb_rows::error::{Error, Result};
 use rustls::CertificateError::{BadSignature, UnknownIssuer};
 use rustls::client::WebPkiServerVerifier;
 use rustls::pki_types::{CertificateDer, UnixTime};

@@ -1,4 +1,4 @@
-//! Faults at the failpoints of the product (`src/core/failpoint.rs`).
+//! Faults at the failpoints of the product (`src/rows/failpoint.rs`).
 //!
 //! Each kind here arms one point with a random action. A point that is not reached gives no evidence, which fails `make
 //! faults`. `orderings` combines points into schedules that chance would hardly produce.

@@ -1,5 +1,5 @@
 //! The released version, and messages and files that it does not know. Upgrades rest on how it takes them: each rule of
-//! `src/core/version.rs` is there because of one of these tests.
+//! `src/rows/version.rs` is there because of one of these tests.
 
 mod commands;
 mod differential;

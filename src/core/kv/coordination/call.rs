@@ -13,11 +13,10 @@ use crate::error::{Error, LeaseConflict, Result};
 use crate::kv::name::Key;
 use crate::kv::permission::{Grant, Permission};
 use crate::kv::response::Response;
+pub use crate::kv::transaction::derived::coordinated::LOCK;
 pub use crate::kv::transaction::derived::queue_counts::QUEUE;
 use crate::kv::transaction::{Lifetime, Transaction};
 
-/// Separates the name of a lock from the tokens in its keys.
-pub const LOCK: &str = "@lock:";
 /// Separates the name of a lock from a period in which its command has succeeded.
 pub const ONCE: &str = "@once:";
 const NAME_BYTES_MAX: usize = 128;

@@ -47,8 +47,11 @@ pub fn failing_since(view: &dyn View, bucket: BucketId, key: Bytes) -> Option<u6
 ///
 /// A job whose failures do not count is postponed instead. If its call had other jobs, it then runs alone.
 pub fn count_failure(txn: &mut Transaction) -> Result<Option<FailingJob>> {
-    let Some(notes) =
-        txn.coordinated.take().filter(|notes| notes.failure.is_some() && !txn.is_readonly())
+    let Some(notes) = txn
+        .features
+        .coordinated
+        .take()
+        .filter(|notes| notes.failure.is_some() && !txn.is_readonly())
     else {
         return Ok(None);
     };

@@ -296,8 +296,10 @@ impl Jobs<'_> {
 
     /// Stores a job as due at a time.
     pub(super) fn schedule(&mut self, mut job: Job, time: u64) -> Result<()> {
-        let (revision, number) =
-            (self.txn.revision(), &mut self.txn.coordinated.get_or_insert_default().positions);
+        let (revision, number) = (
+            self.txn.revision(),
+            &mut self.txn.features.coordinated.get_or_insert_default().positions,
+        );
         *number += 1;
         let position = format!("{time:0DIGITS$}:{revision:0DIGITS$}:{number:0DIGITS$}");
         let can_be_found = match &job.receipt {

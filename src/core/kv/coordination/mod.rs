@@ -8,10 +8,12 @@
 //! | [`call`] | the actions, their arguments and their results |
 //! | [`lock`], [`queue`], [`limit`] | the rules |
 //! | [`failures`] | the jobs of a script that has failed |
+//! | [`exemptions`] | the growth to which quotas do not apply |
 //! | [`jobs`] | the keys of a queue |
 //! | [`inspect`] | the reads of an operator |
 
 pub mod call;
+mod exemptions;
 pub mod failures;
 pub mod inspect;
 pub mod jobs;
@@ -20,6 +22,8 @@ pub mod lock;
 pub mod queue;
 
 pub use self::call::{Action, Argument, Call, Caller, Reply};
+pub use self::exemptions::Exemptions;
+use super::size::Size;
 use super::transaction::Transaction;
 use super::triggers;
 use crate::error::Result;
@@ -40,7 +44,7 @@ pub fn run(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> Result<Re
     };
     call.name().map_or(Ok(()), |name| triggers::check_uncovered(txn, name, separator))?;
     let before = txn.counts();
-    let [job_keys, job_bytes] = txn.coordinated.get_or_insert_default().job_growth;
+    let job_growth = txn.features.coordinated.get_or_insert_default().job_growth;
     let reply = match call.action {
         Action::Acquire | Action::Join | Action::Attend => lock::join(txn, call, caller),
         Action::Renew => lock::renew(txn, call, caller),
@@ -59,17 +63,16 @@ pub fn run(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> Result<Re
     };
     // This growth may exceed a quota, because otherwise no consumer could drain a full bucket.
     let after = txn.counts();
-    let notes = txn.coordinated.get_or_insert_default();
+    let notes = txn.features.coordinated.get_or_insert_default();
     if call.action.continues_lease() || matches!(call.action, Action::Take | Action::Redrive) {
         let change = after.minus(before);
-        notes.job_growth = [
-            job_keys.saturating_add_signed(change.keys.cast_signed()),
-            job_bytes.saturating_add_signed(change.bytes.cast_signed()),
-        ];
+        notes.job_growth = Size {
+            keys: job_growth.keys.saturating_add_signed(change.keys.cast_signed()),
+            bytes: job_growth.bytes.saturating_add_signed(change.bytes.cast_signed()),
+        };
     } else {
-        let [keys, bytes] = &mut notes.growth;
-        *keys += after.keys.saturating_sub(before.keys);
-        *bytes += after.bytes.saturating_sub(before.bytes);
+        notes.growth.keys += after.keys.saturating_sub(before.keys);
+        notes.growth.bytes += after.bytes.saturating_sub(before.bytes);
     }
     reply
 }

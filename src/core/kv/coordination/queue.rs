@@ -41,7 +41,13 @@ fn open<'j>(
 }
 
 fn takes<'t>(jobs: &'t mut Jobs<'_>) -> &'t mut Takes {
-    jobs.txn.coordinated.get_or_insert_default().takes.entry(jobs.name.to_owned()).or_default()
+    jobs.txn
+        .features
+        .coordinated
+        .get_or_insert_default()
+        .takes
+        .entry(jobs.name.to_owned())
+        .or_default()
 }
 
 fn id_of(call: &Call) -> Result<String> {
@@ -82,7 +88,7 @@ pub(super) fn push(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> R
     };
     if is_duplicate != Some(true) {
         // With these options, a leased job can outgrow its padded state.
-        jobs.txn.has_growing_job |= backoff > 0 || call.get("id").is_some();
+        jobs.txn.features.has_growing_job |= backoff > 0 || call.get("id").is_some();
         let (backoff, payload) = ((backoff > 0).then_some(backoff), Some(payload.clone()));
         jobs.schedule(
             Job { id: id.clone(), attempts, backoff, payload, ..Job::default() },
@@ -200,7 +206,7 @@ fn must_run_alone(jobs: &mut Jobs<'_>, job: &Job, soon: u64) -> Result<bool> {
 
 /// Returns false if the call has as many jobs as an earlier failure allows.
 fn joins_batch(jobs: &mut Jobs<'_>, batch: Option<usize>) -> bool {
-    let notes = jobs.txn.coordinated.get_or_insert_default();
+    let notes = jobs.txn.features.coordinated.get_or_insert_default();
     let takes = notes.takes.entry(jobs.name.to_owned()).or_default();
     let smallest = takes.batch.into_iter().chain(batch).min();
     // Only suspects count in the call's other queues, or a busy queue would starve this one.

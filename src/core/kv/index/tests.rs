@@ -72,7 +72,8 @@ impl Db {
     /// Runs a transaction, and keeps its writes unless it fails.
     fn run<T>(&mut self, work: impl FnOnce(&mut Transaction) -> Result<T>) -> Result<T> {
         // Now and then, a transaction runs without the cache, as a read-only one does.
-        self.overlay.rank_cache = (!self.sequence.is_multiple_of(50)).then(|| self.leaves.clone());
+        self.overlay.caches.ranks =
+            (!self.sequence.is_multiple_of(50)).then(|| self.leaves.clone());
         let mut txn = Transaction::new(
             Arc::<MemoryStore>::clone(&self.store),
             BUCKET,

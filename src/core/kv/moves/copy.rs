@@ -145,16 +145,6 @@ fn rows_after<'v>(
     })
 }
 
-impl Cursor {
-    fn has_passed(&self, row: &Row) -> bool {
-        match self {
-            Cursor::Start => false,
-            Cursor::After(last) => row <= last,
-            Cursor::End => true,
-        }
-    }
-}
-
 impl Load {
     /// The size of its rows.
     pub fn bytes(&self) -> usize {

@@ -34,8 +34,6 @@ use super::store::{self, View};
 use crate::error::{Error, Result};
 use crate::mutant::{self, Mutant};
 
-/// The number of incoming moves and restores whose outcome a bucket remembers.
-const OUTCOMES_MAX: usize = 16;
 /// The revisions that a lost target may have given out as versions and fencing tokens.
 const LOST_REVISIONS: u64 = 1 << 40;
 
@@ -170,14 +168,14 @@ impl Step {
                 check_copy(done, is_equal || mutant::is(Mutant::OpenUnchecked))?;
                 placing.placement.remember(of.id, true);
                 placing.revision = if mutant::is(Mutant::OpenKeepsRevision) { 0 } else { source.revision + 1 };
-                replaced = placing.open(site, revision, Some(&of.source.0))?;
+                replaced = open(&mut placing, site, revision, Some(&of.source.0))?;
                 State::Serving
             }
             (Step::Restored { id, digest, revision: saved }, State::Restoring(own, done)) if *id == own.id => {
                 placing.revision = saved + 1;
                 check_copy(done, site.meta.digest.wrapping_sub(done.kept_digest) == *digest)?;
                 placing.placement.remember(*id, true);
-                replaced = placing.open(site, revision, None)?;
+                replaced = open(&mut placing, site, revision, None)?;
                 State::Serving
             }
             _ => self.next_state(site, revision, &mut placing).ok_or_else(|| {
@@ -285,31 +283,22 @@ impl Site<'_> {
     }
 }
 
-impl Placement {
-    /// Returns whether this target has opened a move or discarded it; `None` if it has done neither, or long ago.
-    pub fn has_opened(&self, of: &Move) -> Option<bool> {
-        self.outcomes.iter().find(|(id, _)| *id == of.id).map(|(_, has_opened)| *has_opened)
+/// Starts a new history. Jobs that ran in the `source` cluster continue; without a source, all are paused.
+fn open(
+    placing: &mut Placing,
+    site: &Site<'_>,
+    revision: u64,
+    source: Option<&str>,
+) -> Result<Replaced> {
+    // The command states the revision in any case, because an older `kvdb restore` may have computed a lower one.
+    placing.revision = placing.revision.max(revision + 1);
+    placing.placement.history_start = placing.revision;
+    placing.placement.destination = None;
+    let (row, mut replaced) = (Scheduler::row(), Replaced::default());
+    if let Some(old) = store::row(site.view, site.bucket, &row)? {
+        replaced.add(&row, &old);
+        let value = Some(Scheduler::after_copy(&old, source, site.cluster)?);
+        placing.writes.push(Write { row, value });
     }
-
-    fn remember(&mut self, id: u64, has_opened: bool) {
-        self.outcomes.insert(0, (id, has_opened));
-        self.outcomes.truncate(OUTCOMES_MAX);
-    }
-}
-
-impl Placing {
-    /// Starts a new history. Jobs that ran in the `source` cluster continue; without a source, all are paused.
-    fn open(&mut self, site: &Site<'_>, revision: u64, source: Option<&str>) -> Result<Replaced> {
-        // The command states the revision in any case, because an older `kvdb restore` may have computed a lower one.
-        self.revision = self.revision.max(revision + 1);
-        self.placement.history_start = self.revision;
-        self.placement.destination = None;
-        let (row, mut replaced) = (Scheduler::row(), Replaced::default());
-        if let Some(old) = store::row(site.view, site.bucket, &row)? {
-            replaced.add(&row, &old);
-            let value = Some(Scheduler::after_copy(&old, source, site.cluster)?);
-            self.writes.push(Write { row, value });
-        }
-        Ok(replaced)
-    }
+    Ok(replaced)
 }

@@ -14,10 +14,8 @@ use serde::de::DeserializeOwned;
 
 use crate::encoding;
 use crate::error::Result;
-use crate::kv::limits::SCRIPT_SOURCE_BYTES_MAX;
+use crate::kv::DECODED_ROW_BYTES_MAX;
 
-/// Maximum length of a row in the cache of decoded rows. Every script fits; longer rows are decoded each time.
-pub const DECODED_ROW_BYTES_MAX: usize = SCRIPT_SOURCE_BYTES_MAX + 1024;
 /// Maximum size of all rows and their values, for the whole process.
 const BYTES_MAX: u64 = 16 << 20;
 /// The low estimate keeps the cache in few shards, so that the largest row fits.

@@ -4,6 +4,8 @@
 //! layers, the first one that has a row wins: its own writes; the [`Overlay`], with the writes of proposed
 //! commands; and a view of the store. A transaction that is dropped leaves nothing behind.
 //!
+//! Optional features keep their state in one field, and meet a written key in one call: see [`derived`].
+//!
 //! # Expiry
 //!
 //! A row expires by the bucket's time, not by a clock: when a command whose time is at or after the row's
@@ -12,8 +14,8 @@
 //! transaction that saw a pending expiry ([`Transaction::saw_pending_expiry`]) must be applied even if it
 //! writes nothing. Otherwise another reader could see the row again.
 
+mod caches;
 mod call_cache;
-mod ceiling;
 pub(super) mod decode_cache;
 pub mod derived;
 mod keys;
@@ -29,16 +31,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use self::call_cache::CallCache;
-use self::derived::coordinated::Coordinated;
-use self::derived::queue_counts;
+use self::derived::Features;
 use self::keys::Trace;
 pub use self::keys::{Lifetime, ListRange};
 use self::merge::{Merge, RowBounds};
 use self::overlay::Overlay;
 use super::command::{Replaced, Write};
 use super::id::{BucketId, DIRECTORY};
-use super::index::{self, Catalog};
 use super::keyspace::{Row, Table};
 use super::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_READS_MAX, TRANSACTION_WRITES_MAX};
 use super::meta::{BucketMeta, Counts};
@@ -70,12 +69,8 @@ pub struct Transaction {
     overlay: Overlay,
     writes: BTreeMap<Row, Option<Bytes>>,
     write_bytes: usize,
-    /// The written counts of work queues. The limit on rows does not apply to them.
-    count_rows: usize,
-    /// The node's limits on the keys and the bytes of a bucket; 0 means none.
-    pub node_quotas: [u64; 2],
-    /// True if it has stored a job that may grow when it is taken.
-    pub has_growing_job: bool,
+    /// The number of written rows to which the limit on rows does not apply.
+    exempt_rows: usize,
     /// The change of the bucket's counts by the writes.
     delta: Counts,
     /// Totals over the old values of the written rows.
@@ -94,47 +89,38 @@ pub struct Transaction {
     readonly: bool,
     /// The policy, after it was first read.
     policy: Option<Arc<Policy>>,
-    /// The catalog of indexes, after it was first read. Most buckets have none.
-    catalog: Option<Option<Arc<Catalog>>>,
     /// The keys read so far, if the caller asked for them.
     trace: Option<Trace>,
-    /// Set once the call uses a lock, a queue or a rate limit.
-    pub coordinated: Option<Box<Coordinated>>,
-    /// The number of triggers that have had their turn.
-    triggers_passed: usize,
     /// True if it runs only to bring rows into memory.
-    pub is_rehearsal: bool,
+    pub is_prefetch: bool,
+    /// The state of all optional features.
+    pub features: Features,
 }
 
 impl Transaction {
     /// Begins a transaction at time `now`. The overlay must have been trimmed to this view.
     pub fn new(view: SharedView, bucket: BucketId, overlay: Overlay, now: u64) -> Self {
-        let (clock, now) = (now, now.max(overlay.now()));
         Transaction {
-            clock,
+            clock: now,
+            now: now.max(overlay.now()),
             view,
             bucket,
             overlay,
             writes: BTreeMap::new(),
             write_bytes: 0,
-            count_rows: 0,
-            node_quotas: [0; 2],
-            has_growing_job: false,
+            exempt_rows: 0,
             delta: Counts::default(),
             replaced: Replaced::default(),
             reads: 0,
             key_writes: 0,
             recent: VecDeque::new(),
             scanned: None,
-            now,
             saw_pending_expiry: false,
             readonly: false,
             policy: None,
-            catalog: None,
             trace: None,
-            coordinated: None,
-            triggers_passed: 0,
-            is_rehearsal: false,
+            is_prefetch: false,
+            features: Features::default(),
         }
     }
 
@@ -148,17 +134,22 @@ impl Transaction {
     /// Drops all writes made so far.
     pub fn discard(&mut self) {
         self.writes.clear();
-        (self.write_bytes, self.count_rows, self.triggers_passed) = (0, 0, 0);
+        self.write_bytes = 0;
+        self.exempt_rows = 0;
         self.delta = Counts::default();
         self.replaced = Replaced::default();
-        (self.policy, self.catalog) = (None, None);
+        self.policy = None;
+        self.features.discard_writes();
     }
 
     /// Reads through a wrapper of the view from now on, including the rows that were kept from earlier reads.
     pub(super) fn replace_view(&mut self, view: SharedView) {
-        (self.view, self.policy, self.catalog, self.scanned) = (view, None, None, None);
+        self.view = view;
+        self.policy = None;
+        self.scanned = None;
         self.recent.clear();
-        (self.overlay.setup, self.overlay.rank_cache) = (None, None);
+        self.features.forget_reads();
+        self.overlay.caches.detach();
     }
 
     /// Refuses all writes from now on.
@@ -345,36 +336,20 @@ impl Transaction {
         value: Option<Bytes>,
     ) -> Result<()> {
         self.check_writable()?;
-        if row.table == Table::Key {
-            if self.triggers_passed > 0 {
-                self.check_not_passed(&row.name)?;
-            }
-            if value.is_some() {
-                self.note_job_key(&row.name);
-            }
-            index::maintain(self, &row.name, old, value.as_ref())?;
-            self.key_writes += 1;
-            if let (Some(notes), Some(old)) = (&mut self.coordinated, old)
-                && self.writes.contains_key(&row)
-            {
-                notes.note_rewrite(&row.name, old, value.as_ref());
-            }
-            if old.is_some() != value.is_some() && queue_counts::is_counted(&row.name) {
-                self.write_row(row.clone(), old, value.clone())?;
-                return self.count_queue_key(&row.name, value.as_ref());
-            }
+        match row.table {
+            Table::Key => self.write_key(row, old, value),
+            _ => self.write_row(row, old, value),
         }
-        self.write_row(row, old, value)
     }
 
-    /// Does the same without updating the indexes.
+    /// Does the same without any derived rows.
     pub(super) fn write_row(
         &mut self,
         row: Row,
         old: Option<&Bytes>,
         value: Option<Bytes>,
     ) -> Result<()> {
-        self.overlay.setup.take_if(|_| !CallCache::survives(&row));
+        self.overlay.caches.note_write(&row);
         old.into_iter().for_each(|old| self.delta.remove(&row, old.len()));
         value.iter().for_each(|value| self.delta.add(&row, value.len()));
         let bytes = row.name.len() + value.as_ref().map_or(0, Bytes::len);
@@ -383,8 +358,9 @@ impl Transaction {
             && (if is_written { self.before(&row)?.is_none() } else { old.is_none() })
         {
             // This transaction created the row and deletes it again: watchers must not hear of it.
-            self.count_rows -=
-                usize::from(self.writes.remove(&row).is_some() && queue_counts::is_count(&row));
+            if self.writes.remove(&row).is_some() && derived::is_exempt_from_row_limit(&row) {
+                self.exempt_rows -= 1;
+            }
             return Ok(());
         }
         if let Some(old) = old
@@ -392,12 +368,13 @@ impl Transaction {
         {
             self.replaced.add(&row, old);
         }
-        // Each entry of a counted index rewrites the same few rows.
-        if row.table == Table::Index && is_written {
+        if is_written && derived::is_charged_once(&row) {
             self.write_bytes =
                 self.write_bytes.saturating_sub(row.name.len() + old.map_or(0, Bytes::len));
         }
-        self.count_rows += usize::from(!is_written && queue_counts::is_count(&row));
+        if !is_written && derived::is_exempt_from_row_limit(&row) {
+            self.exempt_rows += 1;
+        }
         let old = self.writes.insert(row, value);
         // Writing a row again counts again: the limit bounds the work that a script causes.
         self.write_bytes += bytes;
@@ -405,7 +382,7 @@ impl Transaction {
             let max = TRANSACTION_BYTES_MAX as u64;
             return Err(Error::TooLarge { limit: TRANSACTION_WRITES, max });
         }
-        if old.is_none() && self.writes.len() > TRANSACTION_WRITES_MAX + self.count_rows {
+        if old.is_none() && self.writes.len() > TRANSACTION_WRITES_MAX + self.exempt_rows {
             let max = format!("{TRANSACTION_WRITES_MAX} rows");
             return Err(Error::ScriptLimit { limit: TRANSACTION_WRITES, max });
         }

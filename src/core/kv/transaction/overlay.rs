@@ -6,8 +6,7 @@
 
 use std::collections::VecDeque;
 
-use super::call_cache::CallCache;
-use super::derived::rank_cache::RankCache;
+use super::caches::Caches;
 use super::proposed_rows::ProposedRows;
 use crate::kv::command::Write;
 use crate::kv::id::{BucketId, CommandId};
@@ -22,12 +21,8 @@ pub struct Overlay {
     commands: VecDeque<Proposed>,
     /// The newest value of each written row, and the command that wrote it.
     pub(in crate::kv) rows: ProposedRows,
-    /// Set while several transactions run on one view.
-    pub(super) setup: Option<Box<CallCache>>,
-    /// Set if its owner keeps such a cache for the bucket.
-    pub rank_cache: Option<RankCache>,
-    /// True once a rank has missed that cache.
-    pub wants_rank_cache: bool,
+    /// The lookups that earlier transactions have made.
+    pub caches: Caches,
     /// The bucket's revision after the newest command.
     revision: u64,
     /// The bucket's time after the newest command.
@@ -67,7 +62,7 @@ impl Overlay {
                 self.clear();
             }
         }
-        self.setup = None;
+        self.caches.note_new_view();
         self.base = meta.head;
         self.first_number =
             meta.placed.as_ref().and_then(|placed| Some(placed.birth.as_ref()?.bucket));
@@ -76,11 +71,6 @@ impl Overlay {
         }
         let deltas = self.commands.iter().map(|command| command.delta);
         self.counts = deltas.fold(meta.counts, Counts::plus);
-    }
-
-    /// Lets the next transactions share their policy, permissions and scripts, for as long as those stay the same.
-    pub fn share_call_cache(&mut self) {
-        self.setup.get_or_insert_default();
     }
 
     fn clear(&mut self) {
@@ -96,7 +86,7 @@ impl Overlay {
     /// Adds a proposed command on top. `delta` is its change of the bucket's counts.
     pub fn push(&mut self, id: CommandId, now: u64, writes: impl Into<Vec<Write>>, delta: Counts) {
         let mut writes = writes.into();
-        self.rank_cache.iter().for_each(|cache| cache.advance(self.head(), id, &writes));
+        self.caches.note_command(self.head(), id, &writes);
         self.revision += 1;
         self.now = self.now.max(now);
         self.counts = self.counts.plus(delta);
@@ -108,13 +98,14 @@ impl Overlay {
 
     /// Notes that the newest command sets the bucket's time back.
     pub fn reset_time(&mut self, now: u64) {
-        (self.now, self.setup) = (now, None);
+        self.now = now;
+        self.caches.note_new_view();
     }
 
     /// Notes that the newest command changes the bucket's placement.
     pub fn note_placing(&mut self) {
         self.placing = Some(self.head());
-        self.rank_cache.iter().for_each(RankCache::clear);
+        self.caches.note_placing();
     }
 
     /// Returns true while such a command is ahead of the view. Nothing may run on top of it.

@@ -1,4 +1,4 @@
-//! A transaction's lookups of scripts, the policy and the catalog of indexes. Most calls need them, so they are cached.
+//! A transaction's lookups of scripts and of the policy. Most calls need them, so they are cached.
 
 use std::sync::Arc;
 
@@ -7,7 +7,6 @@ use bytes::Bytes;
 use super::call_cache::CallCache;
 use super::{Transaction, decode_cache};
 use crate::error::Result;
-use crate::kv::index::Catalog;
 use crate::kv::keyspace::{self, Row, Table};
 use crate::kv::limits::TRANSACTION_READS_MAX;
 use crate::kv::name::ScriptName;
@@ -18,18 +17,18 @@ use crate::{encoding, version};
 impl Transaction {
     /// Reads a script.
     pub fn script(&mut self, name: &ScriptName) -> Result<Option<Arc<Script>>> {
-        if let Some(script) = self.call_cache().and_then(|setup| setup.script(name)) {
+        if let Some(script) = self.call_cache().and_then(|cache| cache.script(name)) {
             return self.count_read().map(|()| Some(script));
         }
         let Some(row) = self.row(&Row::script(name))? else { return Ok(None) };
         let script = decode_cache::decode("script", row)?;
-        self.call_cache().into_iter().for_each(|setup| setup.add_script(name, &script));
+        self.call_cache().into_iter().for_each(|cache| cache.add_script(name, &script));
         Ok(Some(script))
     }
 
     /// The cache that this transaction shares with its neighbours, if there is one.
     pub(in crate::kv) fn call_cache(&mut self) -> Option<&mut CallCache> {
-        self.overlay.setup.as_deref_mut()
+        self.overlay.caches.calls.as_deref_mut()
     }
 
     /// Reads all scripts of the bucket.
@@ -60,14 +59,14 @@ impl Transaction {
         if let Some(policy) = &self.policy {
             return Ok(Arc::clone(policy));
         }
-        if let Some(policy) = self.call_cache().and_then(|setup| setup.policy.clone()) {
+        if let Some(policy) = self.call_cache().and_then(|cache| cache.policy.clone()) {
             return Ok(policy);
         }
         let policy = match self.uncounted(|txn| txn.row(&Row::policy()))? {
             Some(bytes) => decode_cache::decode_with(bytes, Policy::decode)?,
             None => Arc::default(),
         };
-        self.call_cache().into_iter().for_each(|setup| setup.policy = Some(Arc::clone(&policy)));
+        self.call_cache().into_iter().for_each(|cache| cache.policy = Some(Arc::clone(&policy)));
         Ok(Arc::clone(self.policy.insert(policy)))
     }
 
@@ -89,23 +88,5 @@ impl Transaction {
     /// Returns true if the bucket is strict.
     pub fn is_strict(&mut self) -> Result<bool> {
         Ok(self.policy()?.strict.is_some())
-    }
-
-    /// Reads the catalog of indexes.
-    pub fn catalog(&mut self) -> Result<Option<Arc<Catalog>>> {
-        if let Some(catalog) = self.call_cache().and_then(|setup| setup.catalog.clone()) {
-            return Ok(catalog);
-        }
-        if self.catalog.is_none() {
-            let row = self.current(&Catalog::row())?;
-            self.catalog =
-                Some(row.map(|row| decode_cache::decode_with(row, Catalog::decode)).transpose()?);
-            self.overlay.setup.iter_mut().for_each(|setup| setup.catalog.clone_from(&self.catalog));
-        }
-        Ok(self.catalog.clone().flatten())
-    }
-
-    pub(in crate::kv) fn cache_catalog(&mut self, written: Arc<Catalog>) {
-        self.catalog = Some(Some(written));
     }
 }

@@ -141,7 +141,7 @@ impl Leader {
         if self.proposed.iter().all(|command| command.bucket != bucket) {
             overlay.trim(&meta);
         }
-        overlay.share_call_cache();
+        overlay.caches.share_between_calls();
         let limits = Limits {
             script: crate::script::Limits {
                 fuel: 100_000,

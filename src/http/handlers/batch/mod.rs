@@ -27,13 +27,13 @@ use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::BucketName;
 use kvdb_engine::eval::CallResult;
 use kvdb_node::executor::{self, ResponseQueue};
-use kvdb_replica::metrics;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use self::line::Parser;
 use self::reader::{IDLE_TIMEOUT, Line, Reader, TICK, idle, stopping};
 use self::response::{Kind, Output, streamed};
+use crate::metrics;
 use crate::request::body::RequestBody;
 use crate::request::head::RequestHead;
 use crate::response::Outcome;

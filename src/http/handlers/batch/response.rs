@@ -13,11 +13,11 @@ use kvdb_core::error::{Error, Failure, Missing};
 use kvdb_core::kv::json::{self, end_line};
 use kvdb_core::kv::{self, BucketName, Results};
 use kvdb_engine::eval::CallResult;
-use kvdb_replica::metrics;
 use serde_json::value::RawValue;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
+use crate::metrics;
 use crate::response::failure::describe_error;
 use crate::response::{JSON_LINES, respond, with_applied};
 use crate::server::admission::Admission;

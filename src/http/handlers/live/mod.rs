@@ -15,9 +15,9 @@ use kvdb_core::api::{Applied, paths};
 use kvdb_core::error::Error;
 use kvdb_core::kv::Response;
 use kvdb_node::services::{Encoding, LiveCall, LiveStream};
-use kvdb_replica::metrics;
 
 use super::watch::event_stream;
+use crate::metrics;
 use crate::request::head::RequestHead;
 use crate::request::websocket::Handshake;
 use crate::response::format::accepts;
@@ -86,7 +86,7 @@ fn frames(
     permit: BucketPermit,
     encoding: Encoding,
 ) -> impl Stream<Item = Bytes> + Send + 'static {
-    let state = Some((updates, (permit, metrics::Open::watch())));
+    let state = Some((updates, (permit, metrics::open_watch())));
     stream::unfold(state, move |state| async move {
         let (mut updates, held) = state?;
         let frame = match tokio::time::timeout(HEARTBEAT_EVERY, updates.next()).await {

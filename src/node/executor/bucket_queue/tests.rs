@@ -30,7 +30,7 @@ fn take(queue: &BucketQueue, accepts: impl Fn(&QueuedRequest) -> bool) -> Taken 
 /// Takes the next request and puts its command in flight.
 fn run(queue: &BucketQueue, seq: u64) {
     let Taken::Request(queued, overlay) = take(queue, |_| true) else { panic!("no request") };
-    queue.put_in_flight((queued, Ok(Response::text(""))), overlay, id(seq), 1).unwrap();
+    queue.put_in_flight(queued, Ok(Response::text("")), overlay, id(seq), 1).unwrap();
 }
 
 fn settle(queue: &BucketQueue, seq: u64, outcome: ProposalOutcome) -> NextStep {
@@ -113,23 +113,6 @@ fn a_request_that_a_thread_does_not_accept_stays_first() {
 }
 
 #[test]
-fn a_request_with_little_in_flight_never_waits_and_turns_grow_until_none_waits() {
-    assert!(is_worth_a_turn(1, 0));
-    assert!(!is_worth_a_turn(0, 0));
-    // Clients that each call once, during a commit that never ends.
-    let (mut waiting, mut in_flight) = (0, 0);
-    for clients in 1..=1000 {
-        waiting += 1;
-        if is_worth_a_turn(waiting, in_flight) {
-            (waiting, in_flight) = (0, in_flight + waiting);
-        }
-        assert_eq!(waiting + in_flight, clients);
-        assert!(waiting < QUEUED_PER_IN_FLIGHT * in_flight, "{waiting} wait for {in_flight}");
-        assert!(waiting == 0 || in_flight >= UNBATCHED_MAX, "{waiting} wait for {in_flight}");
-    }
-}
-
-#[test]
 fn a_held_request_runs_once_the_timer_sees_no_other_run() {
     assert!(!in_flight(7).0.needs_hold_timer());
     let (queue, _answers) = in_flight(8);
@@ -157,7 +140,7 @@ fn failed_requests_run_again_in_their_order() {
     (0..2).for_each(|seq| run(&queue, seq));
     let Taken::Request(last, overlay) = take(&queue, |_| true) else { panic!("no request") };
     settle(&queue, 0, rejected());
-    assert_eq!(queue.put_in_flight((last, Ok(Response::text(""))), overlay, id(2), 1), None);
+    assert_eq!(queue.put_in_flight(last, Ok(Response::text("")), overlay, id(2), 1), None);
     settle(&queue, 1, rejected());
     queue.end_turn();
     for seed in 0..3 {

@@ -35,7 +35,8 @@ use std::thread::Thread;
 use kvdb_core::error::{Error, Result};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-use super::bucket_queue::{BucketQueue, is_worth_a_turn};
+use super::batching::Batching;
+use super::bucket_queue::BucketQueue;
 use super::waiting::{KEPT_THREADS, park};
 
 /// The lanes, and the threads that serve them.
@@ -329,7 +330,7 @@ impl Pool {
 }
 
 fn wake_if_worth_it(mut lanes: MutexGuard<'_, Lanes>) {
-    if is_worth_a_turn(lanes.ready.len(), lanes.committing)
+    if Batching::is_worth_a_turn(lanes.ready.len(), lanes.committing)
         && let Some(thread) = lanes.fast_waiting.pop()
     {
         drop(lanes);

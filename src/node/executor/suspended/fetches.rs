@@ -166,14 +166,14 @@ pub(in crate::executor) fn submit(
     mut queued: QueuedRequest,
     fetch: Fetch,
 ) {
-    let (bucket, fetches) = (queue.bucket, &executor.fetches);
+    let (bucket, fetches) = (queue.bucket, &executor.features.fetches);
     let places = match fetches.admit(bucket, &fetch, queued.has_fetched()) {
         Ok(places) => places,
         Err(error) => return queued.respond(Err(error.into())),
     };
     let first = || {
         Some(Box::new(Fetching {
-            _counted: executor.open_sends.begin(bucket)?,
+            _counted: executor.open_sends().begin(bucket)?,
             waited: Duration::ZERO,
             claim: None,
         }))
@@ -192,7 +192,7 @@ pub(in crate::executor) fn submit(
     let (runtime, executor) = (&executor.runtime, Arc::clone(executor));
     runtime.spawn(async move {
         let begun = Instant::now();
-        match pending.send(&executor.fetches.fetcher, bucket, &mut queued).await {
+        match pending.send(&executor.features.fetches.fetcher, bucket, &mut queued).await {
             Err(error) => return queued.respond(Err(error.into())),
             Ok(Some(response)) => queued.request.add_response(pending.fetch, response),
             Ok(None) => {}

@@ -97,7 +97,7 @@ impl Passwords {
 
 /// Starts the threads.
 pub(in crate::executor) fn start(executor: &Arc<Executor>) -> Result<()> {
-    let threads = executor.passwords.threads;
+    let threads = executor.features.passwords.threads;
     for number in 0..=threads {
         executor.spawn_thread(format!("password-{number}"), move |executor| {
             if number == threads {
@@ -111,13 +111,15 @@ pub(in crate::executor) fn start(executor: &Arc<Executor>) -> Result<()> {
 }
 
 fn work(executor: &Executor, next: fn(&Passwords) -> Option<(BucketId, Waiting)>) {
-    while let Some((bucket, Waiting { mut queued, input, since })) = next(&executor.passwords) {
+    while let Some((bucket, Waiting { mut queued, input, since })) =
+        next(&executor.features.passwords)
+    {
         let is_late = queued.is_abandoned() || (!queued.is_resumed() && since.elapsed() > WAIT_MAX);
         let hashed = match is_late {
             true => Err(overloaded()),
-            false => queued.request.compute_hashes(input, executor.settings.hash_cost),
+            false => queued.request.compute_hashes(input, executor.settings.features.hash_cost),
         };
-        executor.passwords.queue.done(bucket, queued.has_left().then_some(since));
+        executor.features.passwords.queue.done(bucket, queued.has_left().then_some(since));
         match hashed {
             // A bucket's queue has room for every resumed request.
             Ok(()) => drop(executor.enqueue(bucket, queued)),

@@ -2,9 +2,9 @@
 //!
 //! A script's keys are not known before it runs. So a thread of the [disk pool](crate::executor::disk_reads) runs a copy on
 //! the applied state, and discards the result. The real run then finds the rows in memory. It may wait for the disk, so a
-//! request is rehearsed at most once.
+//! request is prefetched at most once.
 //!
-//! A single call leaves the order until then. A line of a batch must keep its place, so the lines behind it are rehearsed instead.
+//! A single call leaves the order until then. A line of a batch must keep its place, so the lines behind it are prefetched instead.
 
 use std::rc::Rc;
 use std::sync::Arc;

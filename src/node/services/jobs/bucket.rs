@@ -15,7 +15,6 @@ use kvdb_core::kv::jobs::{self, Due, Endpoint, Job, Scheduler, Work, is_script_l
 use kvdb_core::kv::limits::BUCKET_SENDS_MAX;
 use kvdb_core::kv::{BucketId, SharedView, Transaction};
 use kvdb_engine::eval::{Action, BatchTime, NextDue, StepResult};
-use kvdb_replica::metrics;
 use tokio::time::Instant;
 
 use super::pace::Pace;
@@ -23,6 +22,7 @@ use super::runs::Run;
 use super::{Jobs, send};
 use crate::config::Task;
 use crate::group::driver::{self, Progress};
+use crate::metrics;
 
 /// Maximum scripts that are proposed together.
 const BATCH_MAX: usize = 128;

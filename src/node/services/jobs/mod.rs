@@ -15,12 +15,12 @@ use kvdb_core::error::{Error, Missing, Result};
 use kvdb_core::kv::jobs::{self, Due, JobId, Response, Scheduler, Send, Work};
 use kvdb_core::kv::{BucketId, BucketName, SharedView, Transaction, store, transaction};
 use kvdb_engine::eval::{Action, BatchTime, BucketRequest, Step, StepResult};
-use kvdb_replica::metrics::JobFigures;
 
 use self::bucket::Bucket;
 use self::shared::Shared;
 use crate::config::Config;
 use crate::group::{Group, Next};
+use crate::metrics::JobFigures;
 
 /// The result of [`Jobs::step_next_job`].
 pub enum Stepped {

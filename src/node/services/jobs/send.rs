@@ -10,13 +10,13 @@ use kvdb_core::kv::jobs::{self, Endpoint, Job, JobId, Response, Send, Work, refe
 use kvdb_core::kv::{BucketId, Secrets, Transaction, secrets};
 use kvdb_core::mutant::{self, Mutant};
 use kvdb_engine::eval::{Action, StepResult};
-use kvdb_replica::metrics;
 use tokio::task::JoinHandle;
 
 use super::Jobs;
 use super::runs::Run;
 use super::shared::SendPermit;
 use crate::group::describe_response;
+use crate::metrics;
 use crate::outbound::Attempt;
 
 /// The pause after a step that was rejected.

@@ -10,7 +10,6 @@ use kvdb_core::kv::read_set::{ReadSet, Recorder};
 use kvdb_core::kv::{Transaction, transaction};
 use kvdb_core::mutant::{self, Mutant};
 use kvdb_engine::eval::prepare;
-use kvdb_replica::metrics::{self, RerunOutcome};
 use kvdb_replica::raft::Dependent;
 use tokio::task::AbortHandle;
 
@@ -20,6 +19,7 @@ use super::update::{BodyDigest, Update};
 use super::{LiveCall, LiveQueries, SharingKey};
 use crate::config::Task;
 use crate::group::ViewRun;
+use crate::metrics::{self, RerunOutcome};
 
 /// After a run, a query pauses for this multiple of its duration, which leaves room for the bucket's other queries.
 const PAUSE_FACTOR: u32 = 3;
@@ -32,7 +32,7 @@ pub(super) struct Query {
     queries: Arc<LiveQueries>,
     key: Option<SharingKey>,
     task: AbortHandle,
-    _open: metrics::Open,
+    _open: kvdb_replica::metrics::Open,
 }
 
 impl Query {
@@ -54,7 +54,7 @@ impl Query {
             last: None,
         };
         let task = tokio::spawn(follower.follow()).abort_handle();
-        let _open = metrics::Open::live_query();
+        let _open = metrics::open_live_query();
         Arc::new(Query { audience, queries: queries.clone(), key, task, _open })
     }
 }

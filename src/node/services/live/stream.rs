@@ -4,12 +4,12 @@ use std::sync::{Arc, Weak};
 
 use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::Response;
-use kvdb_replica::metrics;
 
 use super::audience::{Close, Ending, Mailbox};
 use super::query::Query;
 use super::update::{BodyDigest, Update};
 use super::{LiveCall, LiveQueries};
+use crate::metrics;
 
 /// The responses of a live query, for one client.
 pub struct LiveStream {
@@ -19,7 +19,7 @@ pub struct LiveStream {
     first: Option<Arc<Update>>,
     /// The body of the last update that was taken.
     digest: BodyDigest,
-    _open: metrics::Open,
+    _open: kvdb_replica::metrics::Open,
 }
 
 /// A stream's membership in the audience of a query.
@@ -59,7 +59,7 @@ impl LiveQueries {
         let seat = if is_personal { None } else { self.join_shared(&live, digest)? };
         let seat = seat.or_else(|| Seat::take(&Query::start(self, live.own(), None), digest));
         let seat = seat.ok_or_else(|| Error::Overloaded("the node is shutting down".to_owned()))?;
-        let _open = metrics::Open::live_stream();
+        let _open = metrics::open_live_stream();
         Ok(Ok(LiveStream { queries: self.clone(), live, seat, first: Some(first), digest, _open }))
     }
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
-use kvdb_core::encoding::copied_bytes;
+use kvdb_rows::encoding::copied_bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::peer::forward::{Forwarded, is_end_to_end};

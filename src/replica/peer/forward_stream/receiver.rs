@@ -6,7 +6,7 @@ use std::convert::Infallible;
 use axum::body::{Body, BodyDataStream};
 use bytes::Bytes;
 use futures::StreamExt;
-use kvdb_core::encoding::encode_with_length;
+use kvdb_rows::encoding::encode_with_length;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinError, JoinSet};

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::join_all;
 use http::{HeaderMap, Method};
-use kvdb_core::error::{Error, Result};
+use kvdb_rows::error::{Error, Result};
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use kvdb_core::error::{Error, Result};
+use kvdb_rows::error::{Error, Result};
 use openraft::async_runtime::WatchReceiver;
 
 use super::Compaction;

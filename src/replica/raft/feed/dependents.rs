@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering, fence};
 
 use bytes::Bytes;
-use kvdb_core::kv::read_set::{KeyRange, ReadSet};
-use kvdb_core::kv::{BucketId, Command, DIRECTORY, Effect};
-use kvdb_core::mutant::{self, Mutant};
+use kvdb_rows::kv::read_set::{KeyRange, ReadSet};
+use kvdb_rows::kv::{BucketId, Command, DIRECTORY, Effect};
+use kvdb_rows::mutant::{self, Mutant};
 use tokio::sync::Notify;
 
 use super::{Feed, Shared, prefixes_of};
@@ -205,9 +205,9 @@ impl Drop for Dependent {
 
 #[cfg(test)]
 mod tests {
-    use kvdb_core::kv::memory::MemoryStore;
     use kvdb_core::kv::read_set::Recorder;
     use kvdb_core::kv::{Key, ListRange, Overlay, Row, Table, Transaction, Write};
+    use kvdb_rows::kv::memory::MemoryStore;
 
     use super::*;
 

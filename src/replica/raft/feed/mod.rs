@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 
 use dependents::Dependents;
 pub use dependents::{Dependent, Signal};
-use kvdb_core::kv::{BucketId, Command, Effect, Row, Table, Write};
+use kvdb_rows::kv::{BucketId, Command, Effect, Row, Table, Write};
 pub use notice::{Change, Commit, Kind, Notice, Progress, revocations};
 pub use topic::Received;
 use topic::{Ticket, Topic};

@@ -3,8 +3,8 @@
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use kvdb_core::error::Result;
-use kvdb_core::kv::{Command, CommandId, Effect, Record, Row, Table, Write};
+use kvdb_rows::error::Result;
+use kvdb_rows::kv::{Command, CommandId, Effect, Record, Row, Table, Write};
 
 /// Bytes that a notice, and each change in it, counts for besides keys and values.
 const OVERHEAD: usize = 128;

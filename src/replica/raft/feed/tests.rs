@@ -1,8 +1,8 @@
 //! Routing, limits and cleanup of the feed.
 
 use futures::FutureExt;
-use kvdb_core::encoding;
-use kvdb_core::kv::{CommandId, Record};
+use kvdb_rows::encoding;
+use kvdb_rows::kv::{CommandId, Record};
 use proptest::collection::{btree_set, vec};
 use proptest::prelude::*;
 

@@ -13,11 +13,11 @@
 //!
 //! A log id is term `u64` and index `u64`. An optional value is a byte, 0 or 1, and the value, which is zeros
 //! if it is missing. A body is kind `u8`, length `u32` and that many bytes: kind 0 is blank and empty, kind 1
-//! a command as its proposer encoded it, kind 2 a membership in [`kvdb_core::encoding`].
+//! a command as its proposer encoded it, kind 2 a membership in [`kvdb_rows::encoding`].
 
 use bytes::{Buf, BufMut, Bytes};
-use kvdb_core::encoding;
-use kvdb_core::error::{Error, Result};
+use kvdb_rows::encoding;
+use kvdb_rows::error::{Error, Result};
 
 use super::RAFT_LOG;
 use crate::raft::wire::{Body, Entry, LogId, Membership, Vote};
@@ -212,7 +212,7 @@ fn too_short() -> Error {
 
 #[cfg(test)]
 mod tests {
-    use kvdb_core::testing::{corrupted, corruption, fuzz};
+    use kvdb_rows::testing::{corrupted, corruption, fuzz};
     use proptest::collection::vec;
     use proptest::prelude::*;
 

@@ -3,7 +3,7 @@
 //!
 //! Callers add records to the frame. The writer takes the frame, writes it, and reports when it is synced.
 
-use kvdb_core::error::{Error, Result};
+use kvdb_rows::error::{Error, Result};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::codec::{self, Head, Record};

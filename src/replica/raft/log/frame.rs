@@ -9,7 +9,7 @@
 //! old bytes in a file that is used again, and a frame that a client crafted and stored as a value, because
 //! the client cannot know the nonce.
 
-use kvdb_core::error::{Error, Result};
+use kvdb_rows::error::{Error, Result};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Bytes of a frame before its records.

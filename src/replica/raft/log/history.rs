@@ -1,8 +1,8 @@
 //! The log as a history: reads the commands of old entries, for watches.
 
-use kvdb_core::encoding;
-use kvdb_core::error::Result;
-use kvdb_core::kv::Command;
+use kvdb_rows::encoding;
+use kvdb_rows::error::Result;
+use kvdb_rows::kv::Command;
 
 use super::store::LogStore;
 use crate::raft::wire::{Body, Entry, LogId};

@@ -6,7 +6,7 @@ use std::ops::{Bound, RangeBounds};
 use std::sync::atomic::Ordering;
 
 use futures::{Stream, stream};
-use kvdb_core::mutant::{self, Mutant};
+use kvdb_rows::mutant::{self, Mutant};
 use openraft::storage::RaftLogStorage;
 use openraft::type_config::TypeConfigExt;
 use openraft::{LogState, OptionalSend, RaftLogReader};

@@ -15,7 +15,7 @@
 //! One case remains: if the last frame is damaged, and the power failed before the kernel had written the
 //! note to disk, then the frame is taken for an interrupted write.
 
-use kvdb_core::error::{Error, Result};
+use kvdb_rows::error::{Error, Result};
 
 use super::RAFT_LOG;
 use super::codec::{self, Record};

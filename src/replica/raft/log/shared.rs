@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::thread::Thread;
 
-use kvdb_core::error::{Error, Result};
+use kvdb_rows::error::{Error, Result};
 use parking_lot::{RwLock, RwLockWriteGuard};
 
 use super::RAFT_LOG;

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 
 use futures::executor::block_on;
-use kvdb_core::error::{Error, Result};
+use kvdb_rows::error::{Error, Result};
 use openraft::type_config::TypeConfigExt;
 use parking_lot::Mutex;
 use tokio::sync::watch;

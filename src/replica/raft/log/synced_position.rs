@@ -17,8 +17,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use kvdb_core::encoding;
-use kvdb_core::error::{Error, Result};
+use kvdb_rows::encoding;
+use kvdb_rows::error::{Error, Result};
 
 use super::RAFT_LOG;
 use super::disk::{Disk, DiskFile};

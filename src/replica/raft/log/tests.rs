@@ -11,7 +11,7 @@ use std::{fs, io};
 
 use bytes::Bytes;
 use futures::StreamExt;
-use kvdb_core::error::{Error, Result};
+use kvdb_rows::error::{Error, Result};
 use openraft::storage::RaftLogStorage;
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::type_config::TypeConfigExt;

@@ -14,9 +14,9 @@ use std::sync::atomic::Ordering;
 use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
-use kvdb_core::error::{Error, Result};
-use kvdb_core::failpoint;
-use kvdb_core::mutant::{self, Mutant};
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::failpoint;
+use kvdb_rows::mutant::{self, Mutant};
 
 use super::contents::Batch;
 use super::segment::{ActiveSegment, SegmentDir};

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use kvdb_core::error::{Error, Result};
+use kvdb_rows::error::{Error, Result};
 
 use super::followers::Follower;
 use crate::raft::types::NodeId;

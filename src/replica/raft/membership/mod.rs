@@ -26,8 +26,8 @@ use tokio::time::Instant;
 
 pub use self::followers::Follower;
 pub use self::guards::LAG_MAX;
-use kvdb_core::error::{Error, Missing, Result};
-use kvdb_core::mutant::{self, Mutant};
+use kvdb_rows::error::{Error, Missing, Result};
+use kvdb_rows::mutant::{self, Mutant};
 
 use self::guards::{Fitness, Members};
 use super::errors::{not_leader, raft_failed};

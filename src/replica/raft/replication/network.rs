@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use kvdb_core::error::Result;
+use kvdb_rows::error::Result;
 use openraft::network::RaftNetworkFactory;
 
 use super::peer_client::{Context, PeerClient, Purpose};

@@ -18,8 +18,8 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, Stream, StreamExt, TryStreamExt};
-use kvdb_core::encoding;
-use kvdb_core::version::FIRST;
+use kvdb_rows::encoding;
+use kvdb_rows::version::FIRST;
 use openraft::errors::{ReplicationClosed, StreamingError};
 use openraft::network::{Backoff, RPCOption, RaftNetworkV2};
 use openraft::raft::{
@@ -96,7 +96,7 @@ impl Context {
         &self,
         id: NodeId,
         instance: &str,
-    ) -> kvdb_core::error::Result<u32> {
+    ) -> kvdb_rows::error::Result<u32> {
         let request = self.connector.post(&self.control, id, instance, HELLO).await?;
         version_over(&*self.connector.link, request, &format!("node {id}")).await
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
-use kvdb_core::failpoint;
+use kvdb_rows::failpoint;
 use openraft::raft::{AppendEntriesRequest, AppendResult};
 use tokio::sync::mpsc;
 

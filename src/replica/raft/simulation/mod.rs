@@ -13,7 +13,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use kvdb_core::mutant::{self, PLANTED};
+use kvdb_rows::mutant::{self, PLANTED};
 
 const MUTANTS: [&str; 6] = [
     "ack-before-fsync",

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvdb_core::encoding;
-use kvdb_core::kv::{BucketMeta, Command, CommandId, DIRECTORY, Effect, Row, Table, Write, store};
+use kvdb_rows::encoding;
+use kvdb_rows::kv::{BucketMeta, Command, CommandId, DIRECTORY, Effect, Row, Table, Write, store};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 

@@ -1,12 +1,12 @@
 //! The types that go to disk and to other nodes in place of openraft's, which change between its releases.
 //!
 //! `convert.rs` turns each type into its counterpart of openraft and back. Nodes exchange them through
-//! [`kvdb_core::encoding`]. The log writes a [`Vote`], a [`LogId`] and a [`Body`] in its own layout (see
+//! [`kvdb_rows::encoding`]. The log writes a [`Vote`], a [`LogId`] and a [`Body`] in its own layout (see
 //! `log/codec.rs`). In both a command stays the bytes that its proposer made.
 //!
 //! Invariants:
 //! - The layout of a type never changes. Another layout needs another type, and another version of
-//!   [`kvdb_core::encoding::FORMAT`] or of the protocol between nodes. The tests compare the bytes with recorded
+//!   [`kvdb_rows::encoding::FORMAT`] or of the protocol between nodes. The tests compare the bytes with recorded
 //!   ones.
 //! - Variants are numbered by their position: never reorder them, and add new ones at the end. The same holds
 //!   for fields.
@@ -16,7 +16,7 @@ mod convert;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use kvdb_core::encoding;
+use kvdb_rows::encoding;
 use serde::{Deserialize, Serialize};
 
 use super::types::{NodeId, Peer, Term};
@@ -54,7 +54,7 @@ pub struct Entry {
 pub enum Body {
     /// Nothing: a new leader's first entry.
     Blank,
-    /// An encoded [`kvdb_core::kv::Command`].
+    /// An encoded [`kvdb_rows::kv::Command`].
     Command(#[serde(deserialize_with = "encoding::copied_bytes")] Bytes),
     /// A change of membership.
     Membership(Membership),

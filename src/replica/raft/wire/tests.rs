@@ -2,9 +2,9 @@
 
 use std::fmt::Debug;
 
-use kvdb_core::encoding::{decode, encode};
-use kvdb_core::error::Error;
-use kvdb_core::testing::{corruption, decode_or_reject, encode_corrupted, fuzz, with_checksum};
+use kvdb_rows::encoding::{decode, encode};
+use kvdb_rows::error::Error;
+use kvdb_rows::testing::{corruption, decode_or_reject, encode_corrupted, fuzz, with_checksum};
 use openraft::raft;
 use proptest::collection::{btree_map, btree_set, vec};
 use proptest::option;

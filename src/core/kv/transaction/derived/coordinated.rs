@@ -4,6 +4,12 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::queue_counts::QUEUE;
+use crate::kv::size::Size;
+
+/// Separates the name of a lock from the rest of its keys.
+pub const LOCK: &str = "@lock:";
+
 /// The notes of one run of a call.
 #[derive(Default)]
 pub struct Coordinated {
@@ -14,9 +20,9 @@ pub struct Coordinated {
     /// The number of its jobs that were in a failed batch before.
     pub(crate) suspects: usize,
     /// The keys and the bytes by which new locks and limits have enlarged the bucket.
-    pub growth: [u64; 2],
+    pub growth: Size,
     /// The same for changes to existing jobs and leases. No quota applies to those, or no job could leave a full bucket.
-    pub job_growth: [u64; 2],
+    pub job_growth: Size,
     /// The error of the call, if it counts against the jobs that it has taken.
     pub failure: Option<String>,
     /// True if that also uses an attempt of the jobs without `backoff`.
@@ -31,16 +37,13 @@ impl Coordinated {
         old: &Bytes,
         new: Option<&Bytes>,
     ) {
-        if !["@queue:", "@lock:"]
-            .iter()
-            .any(|part| memchr::memmem::find(key, part.as_bytes()).is_some())
-        {
+        if ![QUEUE, LOCK].iter().any(|part| memchr::memmem::find(key, part.as_bytes()).is_some()) {
             return;
         }
-        let [keys, bytes] = &mut self.job_growth;
         let freed = new.map_or(key.len() + old.len(), |new| old.len().saturating_sub(new.len()));
-        (*keys, *bytes) =
-            (keys.saturating_sub(new.is_none().into()), bytes.saturating_sub(freed as u64));
+        let growth = &mut self.job_growth;
+        growth.keys = growth.keys.saturating_sub(new.is_none().into());
+        growth.bytes = growth.bytes.saturating_sub(freed as u64);
     }
 }
 

@@ -13,8 +13,8 @@ impl Transaction {
         if start >= end {
             return Ok(0);
         }
-        let Some(leaves) = &self.overlay.rank_cache else {
-            self.overlay.wants_rank_cache = true;
+        let Some(leaves) = &self.overlay.caches.ranks else {
+            self.overlay.caches.wants_ranks = true;
             let entries = self.merged(Table::Entry, start, Some(end), false);
             return entries.map(|entry| Ok(u64::from(entry?.1.is_some()))).sum();
         };

@@ -44,9 +44,9 @@ impl Transaction {
             return Ok(None);
         }
         let Some(catalog) = self.catalog()? else { return Ok(None) };
-        for (name, trigger) in catalog.triggers.iter().skip(self.triggers_passed) {
+        for (name, trigger) in catalog.triggers.iter().skip(self.features.triggers_passed) {
             let changes = self.changes_for(trigger)?;
-            self.triggers_passed += 1;
+            self.features.triggers_passed += 1;
             if !changes.is_empty() {
                 return Ok(Some((name.clone(), trigger.clone(), changes)));
             }
@@ -54,11 +54,25 @@ impl Transaction {
         Ok(None)
     }
 
+    /// Fails, and discards the writes, if a trigger has not seen one of its changes. Every command with a written key passes here.
+    #[inline]
+    pub fn check_triggers_have_run(&mut self) -> Result<()> {
+        let error = match self.next_trigger() {
+            Ok(None) => return Ok(()),
+            Ok(Some((name, ..))) => {
+                Error::Internal(format!("trigger `{name}` has not seen a change"))
+            }
+            Err(error) => error,
+        };
+        self.discard();
+        Err(error)
+    }
+
     /// Fails if a key is under the prefix of a trigger that has had its turn.
     #[cold]
     pub(in crate::kv::transaction) fn check_not_passed(&mut self, key: &[u8]) -> Result<()> {
         let catalog = self.catalog()?.unwrap_or_default();
-        let mut passed = catalog.triggers.iter().take(self.triggers_passed);
+        let mut passed = catalog.triggers.iter().take(self.features.triggers_passed);
         match passed.find(|(_, trigger)| key.starts_with(trigger.prefix.as_bytes())) {
             Some((name, _)) => Err(Error::invalid(format!(
                 "trigger `{name}` covers this key, and would not see the write: triggers run once, in the order of their names, so \

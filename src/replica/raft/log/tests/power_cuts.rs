@@ -2,7 +2,7 @@
 
 use fastrand::Rng;
 use futures::FutureExt;
-use kvdb_core::mutant::{Mutant, PLANTED};
+use kvdb_rows::mutant::{Mutant, PLANTED};
 
 use super::super::lossy_disk::LossyDisk;
 use super::super::writer::Writer;

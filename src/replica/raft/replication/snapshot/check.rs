@@ -7,9 +7,9 @@ use std::sync::mpsc::{Sender, channel};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::{View, store};
-use kvdb_core::progress::{Meter, SNAPSHOT_CHECK};
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::kv::{View, store};
+use kvdb_rows::progress::{Meter, SNAPSHOT_CHECK};
 use tokio::sync::OwnedMutexGuard;
 
 use crate::raft::applied::check_position;
@@ -117,7 +117,7 @@ impl Check {
 mod tests {
     use std::time::Duration;
 
-    use kvdb_core::kv;
+    use kvdb_rows::kv;
 
     use super::*;
     use crate::storage::{DataDir, State, Tuning};

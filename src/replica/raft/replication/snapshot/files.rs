@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use kvdb_core::error::{Error, Result};
+use kvdb_rows::error::{Error, Result};
 
 use crate::storage::{KeptTables, is_table};
 

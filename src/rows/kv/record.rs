@@ -43,7 +43,7 @@ fn as_bytes<S: serde::Serializer>(bytes: &[u8], to: S) -> std::result::Result<S:
 
 impl Record {
     /// Encodes a record from borrowed parts.
-    pub(super) fn encode(
+    pub fn encode(
         version: u64,
         expires_at: Option<u64>,
         content_type: Option<&str>,
@@ -75,7 +75,7 @@ impl Record {
 }
 
 /// Checks the content type of a value.
-pub(super) fn checked_content_type(content_type: Option<&str>) -> Result<Option<String>> {
+pub fn checked_content_type(content_type: Option<&str>) -> Result<Option<String>> {
     match content_type {
         Some(long) if long.len() > CONTENT_TYPE_BYTES_MAX => {
             Err(Error::TooLarge { limit: "a content type", max: CONTENT_TYPE_BYTES_MAX as u64 })

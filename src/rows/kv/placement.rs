@@ -1,12 +1,15 @@
 //! The placement of a bucket: whether this cluster serves it, and how far a move or an in-place restore has come.
 //!
-//! It is part of the bucket's meta row, from the first such step on. [`moves`](super::moves) has the steps that change it.
+//! It is part of the bucket's meta row, from the first such step on. The module `moves` of `kvdb-core` has the steps that change it.
 
 use serde::{Deserialize, Serialize};
 
 use super::id::BucketId;
 use super::keyspace::Row;
 use crate::error::{Error, Missing, Result};
+
+/// The number of incoming moves and restores whose outcome a bucket remembers.
+const OUTCOMES_MAX: usize = 16;
 
 /// The placement of a bucket. The default is that of one which has never moved.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -117,6 +120,17 @@ pub enum Cursor {
     End,
 }
 
+impl Cursor {
+    /// Returns true if the row is before this place.
+    pub fn has_passed(&self, row: &Row) -> bool {
+        match self {
+            Cursor::Start => false,
+            Cursor::After(last) => row <= last,
+            Cursor::End => true,
+        }
+    }
+}
+
 /// A write in the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogPosition {
@@ -153,6 +167,17 @@ impl Placement {
     pub fn restore_point(&self) -> Option<Point> {
         let State::Restoring(_, done) = &self.state else { return None };
         Some(Point::from(done.log)).filter(|point| point.revision > 0)
+    }
+
+    /// Returns whether this target has opened a move or discarded it; `None` if it has done neither, or long ago.
+    pub fn has_opened(&self, of: &Move) -> Option<bool> {
+        self.outcomes.iter().find(|(id, _)| *id == of.id).map(|(_, has_opened)| *has_opened)
+    }
+
+    /// Records the outcome of an incoming move or restore.
+    pub fn remember(&mut self, id: u64, has_opened: bool) {
+        self.outcomes.insert(0, (id, has_opened));
+        self.outcomes.truncate(OUTCOMES_MAX);
     }
 
     /// Returns true if clients may use the bucket in this cluster.

@@ -1,0 +1,27 @@
+//! Decides which ends of a script count as its failure, if no caller is there to judge that.
+
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::Response;
+
+/// Maximum bytes of a script's output that its failure quotes.
+const OUTPUT_QUOTED_MAX: usize = 200;
+
+/// Returns true if an error is the node's. Such an error does not count against an unattended script.
+pub(super) fn is_node_failure(error: &Error) -> bool {
+    matches!(error, Error::Overloaded(_) | Error::Io(_) | Error::Corrupt { .. })
+}
+
+/// Fails unless a script that has no caller has completed.
+pub(super) fn check_status(answer: &Response) -> Result<()> {
+    if answer.is_completed() {
+        return Ok(());
+    }
+    let output =
+        String::from_utf8_lossy(answer.body.get(..OUTPUT_QUOTED_MAX).unwrap_or(&answer.body));
+    Err(Error::Script {
+        message: format!("the script ended with status {} {}", answer.status, output)
+            .trim_end()
+            .to_owned(),
+        traceback: None,
+    })
+}

@@ -1,0 +1,23 @@
+//! Runs the scripts of jobs and migrations, which have no caller.
+
+use kvdb_core::error::Result;
+use kvdb_core::kv::{Response, Transaction};
+
+use super::context::Context;
+use super::diagnostics::failures::Caller;
+use super::script::finish;
+use crate::script::PreparedCall;
+
+/// Runs a call that the leader makes by itself. It has no idempotency key, and never suspends.
+pub(super) fn call_unattended(
+    cx: &mut Context<'_>,
+    txn: &mut Transaction,
+    (prepared, caller): &(PreparedCall, Caller<'_>),
+) -> Result<Response> {
+    let (mut report, took) = cx.run(txn, prepared)?;
+    // A job's failure quotes the output.
+    if let (Some(_), Ok(answer)) = (prepared.call.kind.job(), &mut report.result) {
+        answer.body = report.secrets.mask(&answer.body).into_owned().into();
+    }
+    finish(cx, txn, &prepared.call, caller, report, took)
+}

@@ -1,0 +1,75 @@
+//! The entries of the directory: buckets, their placements, hosts, and the cluster's own records.
+
+use kvdb_core::error::Result;
+use kvdb_core::kv::{
+    BucketId, BucketMeta, BucketName, DIRECTORY, HostName, IdempotencyKey, Placement, PolicyPatch,
+    store,
+};
+use kvdb_engine::eval::{BucketRequest, CallResult, Maintenance};
+
+use super::Group;
+
+impl Group {
+    /// Creates a bucket; only on the leader. The answer's revision is the bucket's first.
+    pub async fn create_bucket(
+        &self,
+        name: BucketName,
+        policy: PolicyPatch,
+        idempotency_key: Option<IdempotencyKey>,
+    ) -> CallResult {
+        self.ready().await?;
+        let mut answer = self
+            .run(DIRECTORY, BucketRequest::CreateBucket(name, policy.into()), idempotency_key)
+            .await?;
+        let name = BucketName::parse(&String::from_utf8_lossy(&answer.body))?;
+        let created = self.local_meta(&name)?;
+        if answer.idempotency_replayed {
+            // The first revision is the bucket's number, which is known only once the creation is applied.
+            answer.revision =
+                created.as_ref().map_or(0, |(id, meta)| id.0.max(meta.placement().history_start));
+        }
+        // Older commands assume that a bucket starts at the log's index or at the directory's revision.
+        let directory = store::meta(&self.0.state.latest(), DIRECTORY)?.unwrap_or_default();
+        if let Some((id, _)) =
+            created.filter(|(id, _)| answer.revision > id.0.max(directory.revision))
+        {
+            // The bucket exists, so its creation must not be reported as failed.
+            _ = self.run(id, BucketRequest::RecordRevision, None).await;
+        }
+        Ok(answer)
+    }
+
+    /// Binds a host to a bucket, or removes it; only on the leader.
+    pub async fn bind_host(&self, host: HostName, bucket: Option<BucketName>) -> CallResult {
+        self.ready().await?;
+        self.run(DIRECTORY, BucketRequest::BindHost(host, bucket), None).await
+    }
+
+    /// Sets the cluster's version; only on the leader. The caller has asked all members whether they know it.
+    pub async fn set_cluster_version(&self, to: u32) -> Result<()> {
+        self.ready().await?;
+        let request = BucketRequest::Maintenance(Maintenance::RaiseVersion(to));
+        self.run(DIRECTORY, request, None).await.map(drop).map_err(|failure| failure.error)
+    }
+
+    /// Records that the times of the next writes may be far behind; only on the leader.
+    pub(crate) async fn note_clock_doubt(&self) -> Result<()> {
+        self.ready().await?;
+        let request = BucketRequest::Maintenance(Maintenance::NoteClockDoubt);
+        self.run(DIRECTORY, request, None).await.map(drop).map_err(|failure| failure.error)
+    }
+
+    /// A bucket's number and meta row in this node's own state.
+    fn local_meta(&self, name: &BucketName) -> Result<Option<(BucketId, BucketMeta)>> {
+        let state = self.0.state.latest();
+        let Some(id) = store::bucket_id(&state, name)? else { return Ok(None) };
+        Ok(store::meta(&state, id)?.map(|meta| (id, meta)))
+    }
+
+    /// The placement of a bucket that does not serve clients, by this node's own state.
+    pub fn unserved(&self, name: &BucketName) -> Option<(BucketId, Box<Placement>)> {
+        // After an error, the request meets it again on its usual way.
+        let (id, meta) = store::unserved(&self.0.state.latest(), name).ok()??;
+        Some((id, meta.placed?))
+    }
+}
