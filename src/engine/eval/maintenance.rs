@@ -37,9 +37,9 @@ pub(super) fn run(
                 (ready.map(|_| None), Effect::ResetTime)
             }
         },
-        Maintenance::NoteClockDoubt => {
-            let time = kvdb_core::encoding::encode(&txn.clock());
-            let row = time.and_then(|time| txn.put_row(Row::clock_doubt(), Some(time.into())));
+        Maintenance::SetClockDoubt(doubts) => {
+            let time = doubts.then(|| kvdb_core::encoding::encode_shared(&txn.clock())).transpose();
+            let row = time.and_then(|time| txn.put_row(Row::clock_doubt(), time));
             (row.map(|()| None), Effect::Write)
         }
         Maintenance::RaiseVersion(to) => {

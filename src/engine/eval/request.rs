@@ -98,8 +98,8 @@ pub enum Maintenance {
     },
     /// Sets the cluster's version, in the directory. Every member has been asked before whether it knows that version.
     RaiseVersion(u32),
-    /// Records in the directory that the leader's time may be far behind, so that a restore does not trust it.
-    NoteClockDoubt,
+    /// Records in the directory that the leader doubts a step of its clock, or removes that record.
+    SetClockDoubt(bool),
     /// Takes a step towards setting the bucket's time back to the clock; the result is [`More`](super::StepResult::More) until it is.
     ResetTime,
 }

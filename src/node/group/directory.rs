@@ -52,10 +52,10 @@ impl Group {
         self.run(DIRECTORY, request, None).await.map(drop).map_err(|failure| failure.error)
     }
 
-    /// Records that the times of the next writes may be far behind; only on the leader.
-    pub(crate) async fn note_clock_doubt(&self) -> Result<()> {
+    /// Records whether the times of the next writes may be far behind; only on the leader.
+    pub(crate) async fn set_clock_doubt(&self, doubts: bool) -> Result<()> {
         self.ready().await?;
-        let request = BucketRequest::Maintenance(Maintenance::NoteClockDoubt);
+        let request = BucketRequest::Maintenance(Maintenance::SetClockDoubt(doubts));
         self.run(DIRECTORY, request, None).await.map(drop).map_err(|failure| failure.error)
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use kvdb_core::api::WarningKind;
-use kvdb_core::clock::{Clock, Clocks, Comparison, Skew, apart, is_skewed};
+use kvdb_core::clock::{Clock, Clocks, Comparison, DOUBT_MS, Skew, apart, is_skewed};
 use kvdb_core::kv::store;
 use kvdb_replica::peer::{MemberInfo, NodeId};
 use kvdb_replica::platform::suspended_ms;
@@ -41,10 +41,14 @@ impl Node {
         !skew.is_skewed && apart(other.time, median) > self.0.clock_skew_max_ms
     }
 
-    /// Returns true if a bucket was last written after this node's time, but not after that of its wall clock.
+    /// Returns true if a bucket was last written between this node's time and that of its wall clock. The last hour before its time
+    /// does not count, because a clock that is ahead may have stamped those writes itself.
     async fn step_passes_write(&self, own: Clocks) -> bool {
         let bound_ms = self.0.clock_skew_max_ms;
-        let passed = own.time.saturating_add(bound_ms)..own.wall.saturating_add(bound_ms);
+        let passed = match own.wall > own.time {
+            true => own.time.saturating_add(bound_ms)..own.wall.saturating_add(bound_ms),
+            false => own.wall.saturating_add(bound_ms)..own.time.saturating_sub(DOUBT_MS),
+        };
         let view = self.group().state().view();
         let scan = move || {
             let mut times =
@@ -132,13 +136,27 @@ impl Rounds {
         let doubt = self.large_steps.doubt(readings, node.step_passes_write(own)).await;
         let doubt = doubt.filter(|_| would_follow);
         node.warn(WarningKind::ClockStep, doubt.as_ref().map(|doubt| doubt.warning(node.id())));
-        let Some(doubt) = doubt else { return false };
+        let Some(doubt) = doubt else {
+            self.withdraw_doubt(node).await;
+            return false;
+        };
         // A restore recognizes times that are ahead by itself.
         if doubt.step_ms > 0 && !doubt.is_recorded && node.group().leads() {
-            let recorded = tokio::time::timeout(RECORD_TIMEOUT, node.group().note_clock_doubt());
+            let recorded = tokio::time::timeout(RECORD_TIMEOUT, node.group().set_clock_doubt(true));
             doubt.is_recorded = matches!(recorded.await, Ok(Ok(())));
         }
         true
+    }
+
+    /// Removes the record of a doubt about a step that was wrong. If that fails, a restore only rejects more times than it must.
+    async fn withdraw_doubt(&mut self, node: &Node) {
+        if self.large_steps.take_correction() && node.group().leads() {
+            let withdrawn =
+                tokio::time::timeout(RECORD_TIMEOUT, node.group().set_clock_doubt(false));
+            if matches!(withdrawn.await, Ok(Ok(()))) {
+                tracing::info!(target: LOG, "the wall clock is right again");
+            }
+        }
     }
 
     /// Follows a step of the wall clock if that is right; logs once if it is not.

@@ -6,7 +6,7 @@
 //! | the step | is right because |
 //! |---|---|
 //! | matches the time for which the machine was suspended | the boot clock has measured that time |
-//! | goes backwards, in the first hour of the process | the clock was not set at the start, and going back expires nothing |
+//! | goes backwards in the first hour of the process, and past no older write | the clock was not set at the start |
 //! | goes past the time of a stored write, in that hour | the old time was earlier than something that had already happened |
 
 use kvdb_core::clock::{Clocks, DOUBT_MS, TRUSTED_STEP_MS_MAX, apart};
@@ -37,11 +37,13 @@ pub(super) struct LargeSteps {
     /// The total time of suspensions when the node's time last agreed with the wall clock.
     suspended_ms: Option<i64>,
     doubt: Option<Doubt>,
+    /// True from when the wall clock has returned from a recorded step until [`LargeSteps::take_correction`].
+    is_corrected: bool,
 }
 
 impl LargeSteps {
     /// Returns the step that must not be followed yet, if there is one. `passes_write` is asked at most once per step, whether
-    /// a stored write has a time between the old one and the new one.
+    /// a write from before this process has a time between the old one and the new one.
     pub(super) async fn doubt(
         &mut self,
         Readings { own, running_ms, suspended_ms }: Readings,
@@ -51,9 +53,9 @@ impl LargeSteps {
         self.suspended_ms = Some(before);
         let step_ms = own.wall.saturating_sub(own.time);
         if apart(step_ms, suspended_ms - before) <= TRUSTED_STEP_MS_MAX {
-            self.doubt = None;
+            self.is_corrected |= self.doubt.take().is_some_and(|doubt| doubt.is_recorded);
         } else if self.doubt.is_none_or(|doubt| apart(doubt.step_ms, step_ms) >= DOUBT_MS) {
-            let is_right = running_ms < DOUBT_MS && (step_ms < 0 || passes_write.await);
+            let is_right = running_ms < DOUBT_MS && passes_write.await == (step_ms > 0);
             self.doubt =
                 (!is_right).then_some(Doubt { step_ms, since_ms: running_ms, is_recorded: false });
         }
@@ -63,6 +65,12 @@ impl LargeSteps {
     /// Notes that the node has followed its wall clock, so that earlier suspensions explain no further step.
     pub(super) fn note_followed(&mut self, suspended_ms: i64) {
         self.suspended_ms = Some(suspended_ms);
+        self.doubt = None;
+    }
+
+    /// Returns true once after a recorded step has turned out to be wrong, so that the node's time was right all along.
+    pub(super) fn take_correction(&mut self) -> bool {
+        std::mem::take(&mut self.is_corrected)
     }
 }
 
@@ -122,6 +130,25 @@ mod tests {
     }
 
     #[test]
+    fn only_a_step_that_was_not_followed_counts_as_corrected() {
+        for is_followed in [false, true] {
+            let mut steps = LargeSteps::default();
+            let readings = |days| Readings {
+                own: Clocks { time: 0, wall: days * DAY_MS },
+                running_ms: 0,
+                suspended_ms: 0,
+            };
+            let doubt = steps.doubt(readings(30), async { false }).now_or_never().unwrap();
+            doubt.unwrap().is_recorded = true;
+            if is_followed {
+                steps.note_followed(0);
+            }
+            assert!(steps.doubt(readings(0), async { false }).now_or_never().unwrap().is_none());
+            assert_eq!([steps.take_correction(), steps.take_correction()], [!is_followed, false]);
+        }
+    }
+
+    #[test]
     fn a_step_that_is_evidently_right_is_followed_at_once() {
         check("a suspension", false, &[(0, 0, 5, false), (900, 10, 15, false)]);
         check("one before the start", false, &[(0, 0, 10, false), (900, 10, 10, true)]);
@@ -132,7 +159,8 @@ mod tests {
         );
         check("a short one", false, &[(0, 0, 0, false), (900, 400, 1, true)]);
         check("a boot ahead", false, &[(0, 0, 0, false), (59, -400, 0, false)]);
-        check("a late step back", true, &[(0, 0, 0, false), (60, -400, 0, true)]);
+        check("a step back behind the data", true, &[(0, 0, 0, false), (1, -30, 0, true)]);
+        check("a late step back", false, &[(0, 0, 0, false), (60, -400, 0, true)]);
         check("a boot behind", true, &[(0, 0, 0, false), (59, 9000, 0, false)]);
         check("a late step to a bucket that is ahead", true, &[(60, 9000, 0, true)]);
     }

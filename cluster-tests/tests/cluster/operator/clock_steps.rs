@@ -19,6 +19,8 @@ enum Event {
     BootBehind,
     /// Just after a restart, the clocks are five years ahead for a moment.
     ShortWrongStep,
+    /// A day after the last write and just after a restart, the clocks are a month behind for a moment.
+    ShortStepBack,
     /// The virtual machines pause for ten days, which no boot clock notices.
     Pause,
 }
@@ -83,8 +85,12 @@ async fn check(event: Event, nodes: u64) {
     let set_days = |ids: &[u64], days: i64| {
         ids.iter().for_each(|id| offset(id).set(days * DAY_NANOS).unwrap());
     };
-    let has_pause = matches!(event, Event::Suspension | Event::Pause);
-    set_days(&all, if has_pause { -10 } else { 0 });
+    let days_before = match event {
+        Event::Suspension | Event::Pause => 10,
+        Event::ShortStepBack => 1,
+        _ => 0,
+    };
+    set_days(&all, -days_before);
     let cluster = Cluster::launch_at(&Launch::of(nodes), scenario.dir().join("logs"), places);
     let mut site = Site { cluster, scenario, bucket_key: None };
     site.cluster.ready().await;
@@ -120,6 +126,15 @@ async fn check(event: Event, nodes: u64) {
             site.until_alive(earlier.as_ref().unwrap(), true).await;
             set_days(&all, 0);
         }
+        Event::ShortStepBack => {
+            site.restart_all(|| set_days(&all, 0)).await;
+            set_days(&all, -30);
+            site.until_all_log(&all, DOUBTED).await;
+            let meanwhile = site.create_expiring("meanwhile", 3600).await;
+            set_days(&all, 0);
+            site.restart_all(|| ()).await;
+            site.until_alive(&meanwhile, true).await;
+        }
         Event::Pause => {
             set_days(&all, 0);
             site.until_all_log(&all, "may expire as soon as it follows").await;
@@ -132,7 +147,7 @@ async fn check(event: Event, nodes: u64) {
 /// Checks what was written before the event, and what is written now.
 async fn check_afterwards(mut site: Site, event: Event, earlier: Option<Expiring>) {
     if let Some(earlier) = &earlier {
-        site.until_alive(earlier, event != Event::Suspension).await;
+        site.until_alive(earlier, !matches!(event, Event::Suspension | Event::ShortStepBack)).await;
     }
     let day = site.create_expiring("day", 86_400).await;
     site.until_alive(&site.create_expiring("second", 1).await, false).await;
@@ -156,7 +171,7 @@ async fn check_afterwards(mut site: Site, event: Event, earlier: Option<Expiring
 
 async fn check_all(nodes: u64) {
     use Event::*;
-    for event in [Suspension, BootAhead, BootBehind, ShortWrongStep, Pause] {
+    for event in [Suspension, BootAhead, BootBehind, ShortWrongStep, ShortStepBack, Pause] {
         check(event, nodes).await;
     }
 }
@@ -169,4 +184,30 @@ async fn one_node_follows_the_steps_that_are_evidently_right_heavy() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_nodes_follow_the_steps_that_are_evidently_right_heavy() {
     check_all(3).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wrong_step_that_was_corrected_hinders_no_later_restore_heavy() {
+    let scenario = Scenario::begin("corrected-step");
+    let mut lab = Lab::new(Isolation::Plain("loopback".to_owned()), scenario.dir()).unwrap();
+    let places = vec![lab.place(1).unwrap()];
+    let set_days =
+        |days: i64| lab.clock().unwrap().offset(1).unwrap().set(days * DAY_NANOS).unwrap();
+    set_days(-10);
+    let cluster = Cluster::launch_at(&Launch::of(1), scenario.dir().join("logs"), places);
+    let mut site = Site { cluster, scenario, bucket_key: None };
+    site.cluster.ready().await;
+    site.cluster.create_bucket(1, "shop", "").await;
+    site.ok("set shop apples good");
+    site.ok("backup create store");
+    set_days(30);
+    site.until_all_log(&[1], DOUBTED).await;
+    set_days(-10);
+    site.until_all_log(&[1], "the wall clock is right again").await;
+    site.restart_all(|| set_days(0)).await;
+    site.ok("set shop apples accident");
+    site.ok("backup create store");
+    let before =
+        CliOutput::of(Command::new("date").args(["-u", "-d", "-1 hour", "+%FT%TZ"])).stdout;
+    assert_eq!(site.restored(&format!("store --at {}", before.trim())), "good");
 }

@@ -169,7 +169,7 @@ fn writer_of(kind: &BucketRequest) -> Option<&'static str> {
         | B::RenewBounds(_)
         | B::RaiseRevision(..)
         | B::RecordRevision
-        | B::Maintenance(M::Tick { .. } | M::RaiseVersion(_) | M::NoteClockDoubt) => return None,
+        | B::Maintenance(M::Tick { .. } | M::RaiseVersion(_) | M::SetClockDoubt(_)) => return None,
     })
 }
 
