@@ -49,6 +49,7 @@ pub(super) async fn dispatch(
         && endpoint.selected_by.iter().any(|own| own.name == WATCH.name)
     {
         // This node has just ended its watches. Their clients must not wait here for a leader before they move.
+        check_data(server)?;
         return Err(try_another_node(
             server,
             "this node is cut off from the cluster, or its disk is stalled",

@@ -47,7 +47,7 @@ The first run copies all data, later ones only the log since. Any point in betwe
 Examples:
   kvdb backup verify /backups
   kvdb backup verify /backups --all
-  kvdb backup verify /var/lib/kvdb            the data of a stopped node, without its log")]
+  kvdb backup verify /var/lib/kvdb            the data of a stopped node")]
     Verify(verify::Verify),
     /// Delete what only points before the retention period need. Verifies the base that stays first.
     #[command(after_help = "\

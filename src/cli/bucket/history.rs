@@ -59,7 +59,8 @@ pub(crate) async fn print(client: &Client, bucket: &str, prefix: &[u8], last: u6
             push_line(&mut changes, &entry, false);
         }
         if event.id >= Some(until) {
-            if is_empty {
+            // Without any write in the log, the note above has said all.
+            if is_empty && (back > 0 || last == 0) {
                 let key = if prefix.is_empty() { "a key" } else { "a key with this prefix" };
                 note(&format!(
                     "none of the last {back} writes changed {key}; --last N looks further back"

@@ -86,7 +86,7 @@ impl Group {
         }
         Err(NoWrites::Other(format!(
             "no quorum: node {id} leads, and fewer than {} of the {voters} voters respond: start the others, or fix the \
-             network between them",
+             network between them. If they are quarantined, see docs/guides/recovery.md",
             voters / 2 + 1
         )))
     }

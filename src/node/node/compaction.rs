@@ -21,6 +21,7 @@ const POLL: Duration = Duration::from_millis(200);
 const READERS: &str = "an export, a backup, a scrub or a snapshot that still reads old values";
 const BASE: &str = "an unfinished base of the backup, which has old values: repair --backup-to, or use --ignore-backup";
 const BACKUP: &str = "the backup to copy the log: run `kvdb backup create` now, or repair --backup-to, or use --ignore-backup";
+const UNCLEANED: &str = "the leader has not cleaned a counted index, which needs release 0.9 or later there. All else is erased";
 
 /// Other work that a compaction waits for.
 struct Pending {
@@ -88,29 +89,46 @@ impl Run {
         if group.quarantine().is_some() {
             return Err(Error::Conflict("it is quarantined: replace it".to_owned()));
         }
-        self.remove_remnants().await?;
+        self.wait_for_expiry().await?;
+        // An older leader cannot do this, and all other values must go nevertheless.
+        let cleaned = self.clean_counted_indexes().await;
+        self.wait_for_dropped_indexes().await?;
+        // The commands of those steps name the rows that they remove, so the end of the log is taken after them.
         let last = run_blocking(|| remnants::last_entry_with_data(group))?;
         let segments = group.log().begin_erasure(last).await?;
         let views_are_current = group.state().views_are_current();
         self.wait(|| Ok((!views_are_current()).then(|| self.readers()))).await?;
         self.rewrite_tables().await?;
         self.wait_for_copies(last, ignore_backup).await?;
-        self.delete_old_files(segments, last, ignore_backup).await
+        self.delete_old_files(segments, last, ignore_backup).await?;
+        cleaned.map_err(|error| {
+            tracing::warn!(target: "kvdb::node::compaction", %error, "a counted index was not cleaned");
+            Error::Conflict(UNCLEANED.to_owned())
+        })
     }
 
-    /// Waits until no row has anything of the deleted data. The commands that remove such rows name them, so they come first.
-    async fn remove_remnants(&self) -> Result<()> {
+    async fn wait_for_expiry(&self) -> Result<()> {
         let group = self.node.group();
         let (_, now) = group.linearizable_view().await?;
         self.wait(|| {
             let next = remnants::next_expired_row(&group.state().view(), now)?;
             Ok(next.map(|position| Pending { what: "the removal of expired keys", position }))
         })
-        .await?;
+        .await
+    }
+
+    async fn clean_counted_indexes(&self) -> Result<()> {
+        let group = self.node.group();
         for (bucket, bounds) in run_blocking(|| remnants::stale_bounds(&group.state().view()))? {
             self.report(Some("cleans the counted indexes".to_owned()), None)?;
             self.node.renew_bounds(bucket, bounds).await?;
         }
+        Ok(())
+    }
+
+    /// Its linearizable view also waits for the commands that have cleaned the counted indexes.
+    async fn wait_for_dropped_indexes(&self) -> Result<()> {
+        let group = self.node.group();
         let (view, _) = group.linearizable_view().await?;
         let mut dropped = run_blocking(move || DroppedIndexes::of(&view))?;
         self.wait(|| {

@@ -17,7 +17,8 @@ impl Node {
     pub fn check_writes(&self) -> std::result::Result<(), NoWrites> {
         if self.group().quarantine().is_some() {
             return Err(NoWrites::Other(
-                "this node is quarantined: use the other members".to_owned(),
+                "this node is quarantined: use the other members, and see docs/guides/recovery.md"
+                    .to_owned(),
             ));
         }
         if self.group().is_removed() {

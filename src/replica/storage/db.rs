@@ -20,6 +20,7 @@ use super::compaction_limit::{CompactionLimit, LEVEL_0_FILES, LEVEL_BYTES};
 use super::full_disk::{RESUME_TIME_MAX, SpaceWaits, is_stuck};
 use super::gaps::{Gaps, ScanWork};
 use super::ownership::Ownership;
+use super::paths::with_real_paths;
 use super::read_time::{ReadTime, note_miss};
 use super::row_cache::{self, RowCache};
 use super::space::Space;
@@ -426,9 +427,9 @@ const NO_SPACE: &str = "No space left on device";
 pub(super) fn storage_error(error: rocksdb::Error) -> Error {
     match error.kind() {
         _ if note_miss(&error) => Error::NotInMemory,
-        ErrorKind::Corruption => Error::corrupt(DAMAGED, error),
+        ErrorKind::Corruption => Error::corrupt(DAMAGED, with_real_paths(error.as_ref())),
         ErrorKind::IOError if error.as_ref().contains(NO_SPACE) => Error::DiskFull(MAKE_SPACE),
-        _ => Error::Io(format!("state: {error}")),
+        _ => Error::Io(format!("state: {}", with_real_paths(error.as_ref()))),
     }
 }
 
