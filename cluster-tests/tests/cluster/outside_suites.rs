@@ -340,6 +340,11 @@ fn the_commands_of_the_recovery_guide_work_ci() {
 }
 
 #[test]
+fn the_commands_of_the_guide_to_reports_work_ci() {
+    pytest("reports");
+}
+
+#[test]
 fn web_sample() {
     pytest_part("web", "test_pages.py or test_tus.py");
 }
