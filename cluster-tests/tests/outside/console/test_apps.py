@@ -181,6 +181,45 @@ def test_triggers_and_token_names_are_shown(page, console, app, tmp_path):
     expect(page.get_by_text("It runs as owner, only for the owner.")).to_be_visible()
 
 
+def test_the_list_and_the_panel_say_who_may_call_a_script(page, console, app, tmp_path):
+    def expect_callers(name, label, sentence):
+        item = link(page.get_by_role("navigation", name="Scripts"), name)
+        expect(item.locator(".hint")).to_have_text(label)
+        expect(item).to_have_accessible_description(sentence)
+
+    console.open(page, app.route("scripts", "work"))
+    expect_callers("work", "owner", "Only the owner may call it")
+    expect(page.get_by_text("Only the owner may call it")).to_be_visible()
+    link(page, "open").click()
+    expect_callers("open", "anyone", "Anyone may call it, and it runs as caller")
+    expect(page.get_by_text("Anyone may call it")).to_be_visible()
+
+    # This push changes neither the script nor its stored mode.
+    (tmp_path / "app.toml").write_text('main = "api"\n[callable]\nopen = { tokens = ["checkout", "reports"] }')
+    app.push(tmp_path)
+    expect_callers("open", "tokens", "The owner and tokens named checkout, reports may call it, and it runs as owner")
+    expect(page.get_by_text("It runs as owner, only for the owner and tokens named checkout, reports.")).to_be_visible()
+    expect(page.get_by_text("Anyone may call it")).to_be_hidden()
+    expect(field(page, "Permissions")).to_be_hidden()
+
+
+def test_an_older_node_does_not_say_who_may_call_a_script(page, console, app):
+    scripts = [{name: one[name] for name in one.keys() - {"callers", "tokens"}} for one in app.scripts().values()]
+    page.route("**/scripts/", lambda route: route.fulfill(json=scripts))
+    console.open(page, app.route("scripts", "work"))
+    expect(page.get_by_text("Private: runs as owner")).to_be_visible()
+    expect(page.get_by_role("navigation", name="Scripts").get_by_role("link")).to_have_text(["api", "open", "work"])
+    expect(page.get_by_text("may call it")).to_be_hidden()
+
+
+def test_a_full_list_of_runs_says_that_it_has_only_the_last(page, console, app):
+    app.set("ready", "yes")
+    for n in range(21):
+        app.call("PUT", f"~/jobs/job-{n}", json={"script": "work"})
+    console.open(page, app.route("jobs"))
+    expect(page.get_by_text("Only the last 20 runs are shown.")).to_be_visible()
+
+
 def test_the_address_follows_the_live_members(page, console, app, http):
     status = http.get("/-/cluster").json()
     (own,) = status["members"]

@@ -117,6 +117,47 @@ def test_saving_keeps_the_mode_and_asks_before_replacing_a_newer_version(page, c
     assert bucket.source("s") == "print('mine')"
 
 
+def try_source(page, source):
+    field(page, "Source").fill(source)
+    with page.expect_response("**/dry-run"):
+        button(page, "Run").click()
+
+
+def test_a_dry_run_says_which_parts_are_shortened(page, console, bucket):
+    console.open(page, bucket.route("scripts"))
+    button(page, "New script").click()
+    try_source(page, 'for n = 1, 5000 do kvdb.set("k" .. n, "x") end for n = 1, 1200 do kvdb.get("r" .. n) end')
+    notes = page.get_by_role("alert").locator("p")
+    expect(notes).to_have_text(["1,000 of 1,200 reads are shown.", "1,000 of 5,000 writes are shown."])
+    expect(field(page, "Writes").get_by_role("heading")).to_have_text("Writes (5,000)")
+
+    # The limit falls within a character.
+    try_source(page, 'kvdb.say(string.rep("€", 1000000))')
+    expect(notes).to_have_text(["65,535 of 3,000,001 bytes of output are shown."])
+    assert field(page, "Output").locator("pre").text_content() == "€" * 21_845
+
+    try_source(page, 'kvdb.say(string.rep("x", 65535)) kvdb.set("a", string.rep("x", 350))')
+    expect(field(page, "Writes")).to_contain_text("x… 50 more characters")
+    assert field(page, "Output").locator("pre").text_content() == "x" * 65_535 + "\n"
+    expect(page.get_by_role("alert")).to_have_count(0)
+
+    try_source(page, 'local b = string.rep("\\255", 102400) kvdb.say(b) kvdb.set("a", b) kvdb.set("b", ("x"):rep(#b))')
+    expect(field(page, "Output")).to_contain_text("100 KiB of binary data")
+    writes = field(page, "Writes").get_by_role("listitem")
+    expect(writes).to_contain_text(["over 64 KiB of binary data", "x… over 65,236 more characters"])
+
+
+def test_a_dry_run_on_an_older_node_has_a_general_notice(page, console, bucket):
+    report = bucket.call("POST", "~/dry-run", json={"source": 'for n = 1, 1001 do kvdb.get("k" .. n) end'}).json()
+    report.pop("totals", None)
+    page.route("**/dry-run", lambda route: route.fulfill(json=report, headers={"x-kvdb-applied": "no"}))
+    console.open(page, bucket.route("scripts"))
+    button(page, "New script").click()
+    button(page, "Run").click()
+    expect(page.get_by_role("alert")).to_have_text("The result was too large, and is truncated.")
+    expect(field(page, "Reads").get_by_role("heading")).to_have_text("Reads")
+
+
 def test_a_script_name_cannot_address_its_bucket(page, console, bucket):
     console.open(page, bucket.route("scripts"))
     button(page, "New script").click()
@@ -141,6 +182,9 @@ def test_failures_and_logs(page, console, bucket):
         bucket.call("POST", f"/scripts/chatty?n=call-{n}")
     expect(entries.last).to_contain_text("call-19")
     assert entries.count() == 500
+    limit = page.get_by_text("Only the last 500 entries are shown.")
+    expect(limit).to_be_visible()
     field(page, "Script").fill("fails")
     expect(entries).to_have_count(1)
     expect(entries).to_contain_text("broken 1")
+    expect(limit).to_be_hidden()

@@ -17,14 +17,18 @@
  *   skipped: number, error: string | null}} IndexInfo
  *
  * @typedef {{readonly: boolean, run_as: string}} Mode
- * @typedef {Mode & {name: string, version: number, bytes: number, sha256: string}} ScriptInfo
+ * @typedef {{callers?: "anyone" | "owner" | "tokens", tokens?: string[]}} Callers Nodes before 0.9 send neither.
+ * @typedef {Mode & Callers & {name: string, version: number, bytes: number, sha256: string}} ScriptInfo
  * @typedef {{time: number, node: number, version: number, caller: string, status: number, error: string,
  *   traceback?: string}} Failure
- * @typedef {{key?: string, key_base64?: string, value?: unknown, value_base64?: string}} Write
+ * @typedef {{key?: string, key_base64?: string, value?: unknown, value_base64?: string,
+ *   truncated?: boolean}} Write
+ * @typedef {Record<"reads" | "writes" | "jobs" | "logs" | "refused_writes" | "output_bytes", number>} Totals
  * @typedef {{script: string, line: number, micros: number, fuel: number, reads: number, writes: number}} LineCost
  * @typedef {{status: number, headers: Record<string, string>, output?: string, output_base64?: string, error?: string,
  *   reads: string[], writes: Write[], jobs?: {id: string, job?: JobSpec}[], logs: string[], refused_writes?: string[],
- *   cost: {fuel: number, micros: number, memory: number}, lines?: LineCost[], truncated?: boolean}} DryRun
+ *   cost: {fuel: number, micros: number, memory: number}, lines?: LineCost[], truncated?: boolean,
+ *   totals?: Totals}} DryRun
  * @typedef {{time: number, node: number, kind: string, script?: string, request?: string, job?: string,
  *   route?: string, message: string, traceback?: string[]}} LogEntry
  *

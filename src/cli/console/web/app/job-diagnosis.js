@@ -85,6 +85,7 @@ export function recentRuns(bucket, signal, job) {
     runs = [...added.reverse(), ...runs].slice(0, RUNS_MAX);
     setRuns(runs);
     if (response.headers.has("x-kvdb-truncated")) showNote("A node did not respond. Its runs are missing.");
+    else if (runs.length === RUNS_MAX) showNote(`Only the last ${RUNS_MAX} runs are shown.`);
     else showNote(runs.length > 0 ? "" : "No recent runs. Nodes keep them in memory until they restart.");
   }
   return h("div", {}, poll(RUNS_MS, signal, refresh), list, note);

@@ -5,13 +5,21 @@ import { notice } from "../ui/feedback.js";
 import { code } from "../ui/text.js";
 import { modeInWords } from "./history.js";
 
-/** @import { App, Callable, Trigger } from "../types.js" */
+/** @import { App, Callable, Callers, Trigger } from "../types.js" */
 
 /** The stored mode of a script with `tokens` says "caller", but it runs as the owner. @param {Callable} callable */
 export function showCallable({ tokens, ...mode }) {
   if (!tokens) return modeInWords(mode);
   const names = tokens.map((name, index) => [index ? ", " : " and tokens named ", code(name)]);
   return h("span", {}, modeInWords({ ...mode, run_as: "owner" }), ", only for the owner", ...names);
+}
+
+/** Empty if the node does not tell. @param {Callers} script */
+export function callersInWords({ callers, tokens = [] }) {
+  if (!callers) return "";
+  if (callers === "anyone") return "Anyone may call it";
+  if (tokens.length === 0) return "Only the owner may call it";
+  return `The owner and tokens named ${tokens.join(", ")} may call it`;
 }
 
 /** @param {Trigger} trigger */

@@ -23,6 +23,7 @@ import { requestFields } from "./request-fields.js";
 
 const ROLES = { script: "Owner", anonymous: "Anonymous", app: "App", job: "Job" };
 const VALUE_SHOWN_MAX = 300;
+const OUTPUT_BYTES_MAX = 64 << 10;
 
 /** @param {Bucket} bucket @param {keyof typeof ROLES} initialRole @param {Subject} subject */
 export function dryRunTab(bucket, initialRole, subject) {
@@ -119,7 +120,8 @@ export function dryRunResult(run) {
   const { fuel, micros, memory } = run.cost;
   // A small call fits into memory that the VM has already, so it reports 0.
   const figures = { Time: duration(micros / 1e6), Fuel: number(fuel), ...(memory > 0 && { Memory: size(memory) }) };
-  const output = fromFields(run.output, run.output_base64);
+  const { totals } = run;
+  const output = shownOutput(run);
   const jobs = (run.jobs ?? []).map(({ id, job }) =>
     job
       ? [muted(job.script ? "run " : "send to "), showText(job.script ?? job.endpoint ?? "")]
@@ -128,17 +130,50 @@ export function dryRunResult(run) {
   return [
     h("div", "row", statusBadge(run.status), h("span", "hint", "Nothing was committed")),
     run.error && notice("danger", showMessage(run.error)),
-    run.truncated && notice("warning", "The result was too large, and is truncated."),
+    shorteningNotice(run, output.bytes),
     h("div", "figures small", facts(figures)),
-    output && part("Output", showBody(output)),
-    lines("Reads", run.reads.map(showText), "No keys"),
-    lines("Writes", run.writes.map(showWrite), "No keys"),
-    lines("Rejected writes", (run.refused_writes ?? []).map(showMessage)),
-    lines("Jobs", jobs),
-    lines("Log", run.logs.map(showText)),
+    output.bytes > 0 && part("Output", output.element),
+    lines("Reads", run.reads.map(showText), totals?.reads, "No keys"),
+    lines("Writes", run.writes.map(showWrite), totals?.writes, "No keys"),
+    lines("Rejected writes", (run.refused_writes ?? []).map(showMessage), totals?.refused_writes),
+    lines("Jobs", jobs, totals?.jobs),
+    lines("Log", run.logs.map(showText), totals?.logs),
     lines("Slowest lines", (run.lines ?? []).map(showCost)),
     headerList(Object.entries(run.headers)),
   ];
+}
+
+/** The start of a text, or the size of binary data. `bytes` is how much that covers. @param {DryRun} run */
+function shownOutput({ output = "", output_base64: base64, totals }) {
+  if (base64 !== undefined) {
+    const bytes = totals?.output_bytes ?? atob(base64).length;
+    return { bytes, element: h("p", "muted", `${size(bytes)} of binary data`) };
+  }
+  // This stops before a character that does not fit.
+  const { read, written } = new TextEncoder().encodeInto(output, new Uint8Array(OUTPUT_BYTES_MAX));
+  return { bytes: written, element: showBody(fromText(output.slice(0, read)), OUTPUT_BYTES_MAX) };
+}
+
+/** Says which parts are shortened, and by how much. @param {DryRun} run @param {number} outputBytes Those shown. */
+function shorteningNotice(run, outputBytes) {
+  const { totals } = run;
+  const general = run.truncated && notice("warning", "The result was too large, and is truncated.");
+  if (!totals) return general;
+  /** @type {[number, number, string][]} */
+  const parts = [
+    [outputBytes, totals.output_bytes, "bytes of output"],
+    [run.reads.length, totals.reads, "reads"],
+    [run.writes.length, totals.writes, "writes"],
+    [run.refused_writes?.length ?? 0, totals.refused_writes, "rejected writes"],
+    [run.jobs?.length ?? 0, totals.jobs, "jobs"],
+    [run.logs.length, totals.logs, "log lines"],
+  ];
+  const notes = parts
+    .filter(([shown, total]) => shown < total)
+    .map(([shown, total, noun]) => h("p", {}, `${number(shown)} of ${number(total)} ${noun} are shown.`));
+  if (notes.length > 0) return notice("warning", notes);
+  // A value says itself that it is cut, and binary output is never displayed.
+  return totals.output_bytes <= OUTPUT_BYTES_MAX && !run.writes.some((write) => write.truncated) && general;
 }
 
 /** @param {[string, string][]} headers */
@@ -148,12 +183,19 @@ export const headerList = (headers) =>
     headers.map(([name, value]) => [muted(`${name}: `), showText(value)]),
   );
 
-/** @param {string} title @param {Child} content */
-const part = (title, content) =>
-  h("div", { class: "stack tight", role: "group", "aria-label": title }, h("h3", {}, title), content);
+/** @param {string} title @param {Child} content @param {number} [total] */
+function part(title, content, total) {
+  const heading = h("h3", {}, total ? `${title} (${number(total)})` : title);
+  return h("div", { class: "stack tight", role: "group", "aria-label": title }, heading, content);
+}
 
-/** @param {string} title @param {Child[]} items @param {string} [absence] Without it, an empty list is left out. */
-function lines(title, items, absence) {
+/**
+ * @param {string} title
+ * @param {Child[]} items
+ * @param {number} [total] Includes the items that the report leaves out.
+ * @param {string} [absence] Without it, an empty list is left out.
+ */
+function lines(title, items, total, absence) {
   if (items.length === 0) return absence && part(title, h("p", "hint", absence));
   return part(
     title,
@@ -162,6 +204,7 @@ function lines(title, items, absence) {
       "lines",
       items.map((item) => h("li", {}, item)),
     ),
+    total,
   );
 }
 
@@ -174,9 +217,12 @@ function showCost({ script, line, micros, fuel, reads, writes }) {
 /** @param {Write} write */
 function showWrite(write) {
   const key = showBytes(fromFields(write.key, write.key_base64));
+  // The report has only the start of a large value.
+  const over = write.truncated ? "over " : "";
   if (write.value_base64 !== undefined)
-    return [key, muted(` = ${size(atob(write.value_base64).length)} of binary data`)];
+    return [key, muted(` = ${over}${size(atob(write.value_base64).length)} of binary data`)];
   if (typeof write.value !== "string") return [key, muted(" is deleted")];
-  const value = write.value.length > VALUE_SHOWN_MAX ? `${write.value.slice(0, VALUE_SHOWN_MAX)}…` : write.value;
-  return [key, muted(" = "), h("span", "token-string", showText(value))];
+  const rest = write.value.length - VALUE_SHOWN_MAX;
+  const value = h("span", "token-string", showText(write.value.slice(0, VALUE_SHOWN_MAX)));
+  return [key, muted(" = "), value, rest > 0 && muted(`… ${over}${count(rest, "more character")}`)];
 }

@@ -33,6 +33,7 @@ export function logsSection(bucket, signal) {
     notice("warning", "A node did not respond. Its entries are missing."),
   );
   const list = h("ul");
+  const limit = h("span", { class: "hint", hidden: true }, `Only the last ${ENTRIES_MAX} entries are shown.`);
   const advice = [
     "Lines of ",
     code("print"),
@@ -65,6 +66,7 @@ export function logsSection(bucket, signal) {
     const entries = /** @type {LogEntry[]} */ (response.json()).slice(-ENTRIES_MAX);
     list.append(...entries.map((entry) => logLine(bucket.name, entry)));
     while (list.childElementCount > ENTRIES_MAX) list.firstElementChild?.remove();
+    limit.hidden = list.childElementCount < ENTRIES_MAX;
     none.hidden = list.hasChildNodes();
     partial.hidden = !response.headers.has("x-kvdb-truncated");
     if (wasAtEnd) scroller.scrollTop = scroller.scrollHeight;
@@ -72,7 +74,7 @@ export function logsSection(bucket, signal) {
 
   function restart() {
     cursor = undefined;
-    none.hidden = true;
+    none.hidden = limit.hidden = true;
     fill(list);
     fill(state, poll(REFRESH_MS, nextSignal(), refresh));
   }
@@ -86,6 +88,7 @@ export function logsSection(bucket, signal) {
   for (const filter of [script, contains, level]) filter.addEventListener("input", restart);
   request.addEventListener("input", () => show(logsAddress(bucket.name, request.value.trim()), { replace: true }));
   const times = h("span", "hint", `Times in ${zone(Date.now())}`);
-  const toolbar = h("div", "toolbar", script, request, contains, level, h("span", "grow"), times, follow.element);
+  const filters = [script, request, contains, level];
+  const toolbar = h("div", "toolbar", filters, h("span", "grow"), limit, times, follow.element);
   return { element: h("div", "column logs gutters", toolbar, state, partial, scroller), select: onRoute };
 }

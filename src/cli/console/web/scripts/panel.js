@@ -12,13 +12,13 @@ import { Editor } from "../ui/editor.js";
 import { notice, toast } from "../ui/feedback.js";
 import { badge, remark } from "../ui/layout.js";
 import { code, showMessage } from "../ui/text.js";
-import { declarationNotice, declarationsOf } from "./declared.js";
+import { callersInWords, declarationNotice, declarationsOf } from "./declared.js";
 import { dryRunTab } from "./dry-run.js";
 import { failuresTab, versionsTab } from "./history.js";
 import { isPrivate, readApp, readScript, scriptPath, uploadScript } from "./store.js";
 
 /** @import { Bucket } from "../api.js" */
-/** @import { App, Mode, ScriptInfo } from "../types.js" */
+/** @import { App, Callers, Mode, ScriptInfo } from "../types.js" */
 /** @typedef {Mode & {source: string, version: number}} Saved The version of a new script is 0. */
 
 /** @type {Saved} */
@@ -51,6 +51,9 @@ export class ScriptPanel {
   #unsaved = h("span", { hidden: true }, badge("Unsaved", "warning"));
   #runAs = select({ caller: "Runs as caller", owner: "Runs as owner" }, "caller", { "aria-label": "Permissions" });
   #runsAsOwner = h("span", { class: "hint", title: PRIVATE_HINT }, "Private: runs as owner");
+  #callers = h("span", "hint slot");
+  /** @type {Callers["callers"]} */
+  #callersKind;
   #readonly = checkbox("Read-only");
   #editor = new Editor("Source", "lua", "");
   #declared = h("div", "slot");
@@ -71,7 +74,7 @@ export class ScriptPanel {
 
   /**
    * @param {Bucket} bucket
-   * @param {(Saved & {name: string}) | undefined} script Undefined for a new one.
+   * @param {(Saved & Callers & {name: string}) | undefined} script Undefined for a new one.
    * @param {App | null} app
    * @param {AbortSignal} signal
    * @param {(name: string) => void} onCreated
@@ -91,7 +94,7 @@ export class ScriptPanel {
     const save = action(this.element, this.#errors, () => this.#save());
     const back = iconButton("Back to scripts", "chevron", () => navigate(bucketLink(bucket.name, "scripts")));
     back.classList.add("back");
-    const mode = [this.#runAs, this.#runsAsOwner, this.#readonly.element];
+    const mode = [this.#callers, this.#runAs, this.#runsAsOwner, this.#readonly.element];
     const toolbar = form("toolbar", save, back, this.#title, mode, submit("Save"));
     this.element.append(
       toolbar,
@@ -106,6 +109,7 @@ export class ScriptPanel {
     this.element.addEventListener("input", () => (this.#unsaved.hidden = !this.#isDirty()));
     guard(signal, () => this.#isDirty());
     this.#adopt(script ?? TEMPLATE);
+    this.#setCallers(script);
     this.#tabs.show("Dry run");
   }
 
@@ -116,11 +120,13 @@ export class ScriptPanel {
   /** Follows what the bucket has now, unless there are edits. @param {ScriptInfo | undefined} current */
   async observe(current) {
     const isUnchanged = current && isSame(current, this.#saved);
-    // A push can withdraw a token name or a trigger without changing the script.
-    if (!this.name || this.element.ariaBusy || (isUnchanged && !this.#declared.hasChildNodes())) return;
+    // A push can change the callers, a token name or a trigger without changing the script.
+    const mayBePushed = this.#declared.hasChildNodes() || current?.callers !== this.#callersKind;
+    if (!this.name || this.element.ariaBusy || (isUnchanged && !mayBePushed)) return;
     const version = this.version;
     // The change may be a push.
     this.#app = await readApp(this.#bucket);
+    this.#setCallers(current);
     this.#showCallers();
     if (isUnchanged) return;
     const script = current && !this.#isDirty() && (await readScript(this.#bucket, this.name));
@@ -184,6 +190,13 @@ export class ScriptPanel {
     fill(this.#title, this.name ? [h("h2", "fit", this.name), labels, remove] : this.#nameInput, this.#unsaved);
     fill(this.#changed);
     if (this.#tab && this.#tab !== "Dry run") this.#showTab(this.#tab);
+  }
+
+  /** @param {Callers} [script] */
+  #setCallers(script = {}) {
+    this.#callersKind = script.callers;
+    // The notice above the editor names the tokens.
+    this.#callers.textContent = script.callers === "tokens" ? "" : callersInWords(script);
   }
 
   #showCallers() {

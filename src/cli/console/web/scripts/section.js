@@ -7,11 +7,14 @@ import { button } from "../ui/controls.js";
 import { empty, load, poll } from "../ui/feedback.js";
 import { icon } from "../ui/icons.js";
 import { remark } from "../ui/layout.js";
+import { callersInWords } from "./declared.js";
 import { ScriptPanel } from "./panel.js";
 import { listScripts, readApp, readScript } from "./store.js";
 
 /** @import { Bucket } from "../api.js" */
 /** @import { Params } from "../router.js" */
+/** @import { Callers } from "../types.js" */
+/** @typedef {Callers & {name: string, run_as?: string}} Listed */
 
 const REFRESH_MS = 2000;
 
@@ -20,13 +23,11 @@ export const scriptsSection = (bucket, signal) => new ScriptsSection(bucket, sig
 
 class ScriptsSection {
   #list = h("nav", { "aria-label": "Scripts" });
-  #setNames = liveList(this.#list, (/** @type {string} */ name) =>
-    h("a", { class: "item", href: this.#link(name) }, icon("code"), h("span", "mono ellipsis", name)),
-  );
+  #setScripts = liveList(this.#list, (/** @type {Listed} */ script) => this.#item(script));
   #none = h("div", { hidden: true }, remark("No scripts yet."));
   #detail = h("div", "column");
-  /** @type {string[]} */
-  #names = [];
+  /** @type {Listed[]} */
+  #scripts = [];
   #selected = "";
   /** @type {ScriptPanel | undefined} */
   #panel;
@@ -62,16 +63,27 @@ class ScriptsSection {
     return bucketLink(this.#bucket.name, "scripts", name);
   }
 
+  /** @param {Listed} script */
+  #item(script) {
+    const { name, callers, tokens } = script;
+    const runsAs = callers === "anyone" ? script.run_as : tokens?.length && "owner";
+    const title = callers && callersInWords(script) + (runsAs ? `, and it runs as ${runsAs}` : "");
+    // The title says the same to a screen reader.
+    const label = callers && h("span", { class: "hint", "aria-hidden": "true" }, callers);
+    const attributes = { class: "item", href: this.#link(name), title };
+    return h("a", attributes, icon("code"), h("span", "grow mono ellipsis", name), label);
+  }
+
   #draw() {
-    const links = this.#setNames(this.#names);
-    links.forEach((link, index) => (link.ariaCurrent = this.#names[index] === this.#selected ? "true" : null));
+    const links = this.#setScripts(this.#scripts);
+    links.forEach((link, index) => (link.ariaCurrent = this.#scripts[index].name === this.#selected ? "true" : null));
   }
 
   /** @param {AbortSignal} signal */
   async #refresh(signal) {
     const [panel, version] = [this.#panel, this.#panel?.version];
     const scripts = await listScripts(this.#bucket, signal);
-    this.#names = scripts.map(({ name }) => name);
+    this.#scripts = scripts.map(({ name, callers, tokens, run_as }) => ({ name, callers, tokens, run_as }));
     this.#none.hidden = scripts.length > 0;
     this.#draw();
     // After a save in the meantime, the list is older than the panel.
@@ -102,7 +114,8 @@ class ScriptsSection {
 
   /** @param {string} name */
   #onCreated(name) {
-    this.#names = [...new Set([...this.#names, name])].sort();
+    if (!this.#scripts.some((script) => script.name === name)) this.#scripts.push({ name });
+    this.#scripts.sort((a, b) => (a.name < b.name ? -1 : 1));
     this.#none.hidden = true;
     show(this.#link(name));
   }

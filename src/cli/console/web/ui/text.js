@@ -21,9 +21,9 @@ const escapeCharacter = (character) => ESCAPES[character] ?? `\\u{${character.ch
  * @param {RegExp} pattern Captures what must be escaped.
  * @param {(character: string) => string} escape
  */
-function escaped(text, pattern, escape) {
-  const parts = text.slice(0, LENGTH_MAX).split(pattern);
-  const cut = text.length > LENGTH_MAX && h("span", "escape", `… ${text.length - LENGTH_MAX} more characters`);
+function escaped(text, pattern, escape, lengthMax = LENGTH_MAX) {
+  const parts = text.slice(0, lengthMax).split(pattern);
+  const cut = text.length > lengthMax && h("span", "escape", `… ${text.length - lengthMax} more characters`);
   const shown = parts.map((part, index) => (index % 2 ? h("span", "escape", part.replace(/[^]/g, escape)) : part));
   return h("bdi", { dir: "ltr" }, shown, cut);
 }
@@ -38,13 +38,14 @@ export function showBytes(bytes) {
 }
 
 /** Text with its line breaks. @param {string} text */
-export const showBlock = (text) => h("pre", "block", escaped(text, INVISIBLE_IN_BLOCK, escapeCharacter));
+export const showBlock = (text, lengthMax = LENGTH_MAX) =>
+  h("pre", "block", escaped(text, INVISIBLE_IN_BLOCK, escapeCharacter, lengthMax));
 
 /** A response or a file. JSON is indented. @param {Bytes} bytes */
-export function showBody(bytes) {
+export function showBody(bytes, lengthMax = LENGTH_MAX) {
   const text = toText(bytes);
   if (text === null) return h("p", "muted", `${size(bytes.length)} of binary data`);
-  return showBlock(isJson(text) ? editableJson(text).shown : text.replaceAll("\r\n", "\n"));
+  return showBlock(isJson(text) ? editableJson(text).shown : text.replaceAll("\r\n", "\n"), lengthMax);
 }
 
 /** A name within a sentence. @param {string} text */
