@@ -221,7 +221,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let db = behind(&dir);
         write(&db, 1);
-        std::fs::rename(db.path(), dir.path().join("gone")).unwrap();
+        std::fs::remove_dir_all(db.path()).unwrap();
         db.rocks().flush().unwrap_err();
         assert!(holds(&db, 0), "the error is older than the backlog");
         let (done, result) = std::sync::mpsc::channel();

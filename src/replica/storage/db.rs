@@ -20,7 +20,7 @@ use super::compaction_limit::{CompactionLimit, LEVEL_0_FILES, LEVEL_BYTES};
 use super::full_disk::{RESUME_TIME_MAX, SpaceWaits, is_stuck};
 use super::gaps::{Gaps, ScanWork};
 use super::ownership::Ownership;
-use super::paths::with_real_paths;
+use super::paths::{Pinned, with_real_paths};
 use super::read_time::{ReadTime, note_miss};
 use super::row_cache::{self, RowCache};
 use super::space::Space;
@@ -121,6 +121,8 @@ pub(super) struct Db {
     pub(super) filters: [AbsenceFilter; 2],
     pub(super) read_time: ReadTime,
     path: PathBuf,
+    /// RocksDB has this path, because it may begin a compaction at any moment after `path` has been replaced.
+    _pinned: Option<Pinned>,
     pub(super) ownership: Ownership,
     /// True if RocksDB made the last writes wait.
     was_waiting: AtomicBool,
@@ -151,16 +153,23 @@ impl Db {
         let mut options = options(tuning, memory);
         options.create_if_missing(true);
         options.set_error_if_exists(true);
+        std::fs::create_dir_all(path)?;
         Db::open_with(path, &options, tuning, memory)
     }
 
     fn open_with(path: &Path, options: &Options, tuning: Tuning, memory: &Memory) -> Result<Self> {
-        rocksdb::DB::open(options, path)
-            .map(|rocks| Db::new(rocks, path, tuning, memory.row_cache_bytes))
-            .map_err(storage_error)
+        let pinned = Pinned::new(path)?;
+        let rocks = rocksdb::DB::open(options, &pinned.path).map_err(storage_error)?;
+        Ok(Db::new(rocks, path, Some(pinned), tuning, memory.row_cache_bytes))
     }
 
-    fn new(rocks: rocksdb::DB, path: &Path, tuning: Tuning, row_cache_bytes: usize) -> Self {
+    fn new(
+        rocks: rocksdb::DB,
+        path: &Path,
+        pinned: Option<Pinned>,
+        tuning: Tuning,
+        row_cache_bytes: usize,
+    ) -> Self {
         Db {
             rocks: Some(rocks),
             row_cache: RowCache::new(row_cache_bytes),
@@ -169,6 +178,7 @@ impl Db {
             filters: [Table::Idempotency, Table::Key].map(AbsenceFilter::new),
             read_time: ReadTime::default(),
             path: path.to_owned(),
+            _pinned: pinned,
             ownership: Ownership::of(path),
             was_waiting: AtomicBool::new(false),
             compaction_limit: CompactionLimit::new(tuning.level_bytes()),
@@ -193,7 +203,7 @@ impl Db {
         options.set_paranoid_checks(is_complete);
         let rocks =
             rocksdb::DB::open_for_read_only(&options, path, false).map_err(storage_error)?;
-        Ok(Db::new(rocks, path, Tuning::default(), row_cache::BYTES_DEFAULT))
+        Ok(Db::new(rocks, path, None, Tuning::default(), row_cache::BYTES_DEFAULT))
     }
 
     pub(super) fn rocks(&self) -> &rocksdb::DB {

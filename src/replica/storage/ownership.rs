@@ -1,7 +1,7 @@
 //! Notices that a database's path leads to other files, and then stops all its writes.
 //!
 //! A new table file would overwrite one of the other database, or be missing from this one. A [pinned](super::paths) path rules
-//! that out for the data directory as a whole, but not if the folders or files in it are replaced.
+//! that out if a directory is replaced, but not if the files in it are.
 
 use std::fs::{self, Metadata};
 use std::io::ErrorKind;

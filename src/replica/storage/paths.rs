@@ -20,17 +20,29 @@ pub(super) fn is_same(a: &fs::Metadata, b: &fs::Metadata) -> bool {
     (a.dev(), a.ino()) == (b.dev(), b.ino())
 }
 
-/// Returns a path that always leads to this directory. A system without such links gets the same path back.
-pub(super) fn pin(directory: &Path) -> Result<PathBuf> {
-    let open = File::open(directory)?;
-    let link = PathBuf::from(format!("{DESCRIPTORS}{}", open.as_raw_fd()));
-    let own = open.metadata()?;
-    if !link.metadata().is_ok_and(|found| is_same(&found, &own)) {
-        return Ok(directory.to_owned());
+/// A path that leads to one directory for as long as this exists.
+pub(super) struct Pinned {
+    /// On a system without links to descriptors, this is the directory's ordinary path.
+    pub(super) path: PathBuf,
+    open: File,
+}
+
+impl Pinned {
+    pub(super) fn new(directory: &Path) -> Result<Self> {
+        let open = File::open(directory)?;
+        let link = PathBuf::from(format!("{DESCRIPTORS}{}", open.as_raw_fd()));
+        let own = open.metadata()?;
+        let has_link = link.metadata().is_ok_and(|found| is_same(&found, &own));
+        Ok(Pinned { path: if has_link { link } else { directory.to_owned() }, open })
     }
+}
+
+/// Returns a path that always leads to this directory.
+pub(super) fn pin(directory: &Path) -> Result<PathBuf> {
+    let Pinned { path, open } = Pinned::new(directory)?;
     // The descriptor is never closed, because a path that outlived it would lead to the next file with its number.
     let _kept = open.into_raw_fd();
-    Ok(link)
+    Ok(path)
 }
 
 /// Replaces the pinned paths in a message by those that an operator knows.
