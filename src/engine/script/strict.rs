@@ -48,11 +48,11 @@ impl Warnings {
     pub(super) fn note_cut_list(&mut self, field: &str, continuation: Bytes, place: &str) {
         let message = match field {
             "more" => format!(
-                "{} in {place}: pass `limit`, or continue after `more`",
+                "{} in {place}: continue after `more`, or pass `limit` if you want only the first keys",
                 LIST_WARNING.trim_start_matches("warning: ")
             ),
             _ => format!(
-                "`index:list` stopped at its default limit of {INDEX_LIMIT_DEFAULT} records in {place}: pass `limit`, or continue with `cursor`"
+                "`index:list` stopped at its default limit of {INDEX_LIMIT_DEFAULT} records in {place}: continue with `cursor`, or pass `limit` if you want only the first records"
             ),
         };
         self.open.truncate(CUT_LISTS_MAX - 1);

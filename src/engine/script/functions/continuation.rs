@@ -1,5 +1,5 @@
 //! The fields `more` of a list and `cursor` of a page. If a default limit has cut the result, it matters whether the script
-//! reads them.
+//! reads them. The name of the other kind of page is nil, which looks like the end, so reading that warns.
 
 use std::rc::Rc;
 
@@ -21,7 +21,15 @@ pub(super) struct Continuation {
 
 impl Continuation {
     pub(super) fn new(lua: &Lua, host: &Rc<Host>, name: &'static str) -> mlua::Result<Self> {
-        let read = function(lua, host, move |host, _, (fields, wanted): (Table, Value)| {
+        let read = function(lua, host, move |host, lua, (fields, wanted): (Table, Value)| {
+            let other = if name == "more" { "cursor" } else { "more" };
+            if wanted.as_string().is_some_and(|wanted| wanted == other) {
+                let option = if name == "more" { "after" } else { "cursor" };
+                let text = format!(
+                    "this page has no `{other}`, although there are further records: read `{name}`, and pass it as `{option}`"
+                );
+                host.hint(lua, &text)?;
+            }
             let is_wanted = wanted.as_string().is_some_and(|wanted| wanted == name);
             let value = if is_wanted { fields.raw_get(true)? } else { Value::Nil };
             if let Value::String(text) = &value {
@@ -34,6 +42,17 @@ impl Continuation {
         Ok(Continuation { name, metatable })
     }
 
+    /// Makes the fields of a page that has a continuation warn of the other name.
+    fn guard(&self, fields: &Table) -> mlua::Result<()> {
+        fields.set_metatable(Some(self.metatable.clone()))
+    }
+
+    /// Sets the field for a script that has chosen its own limit.
+    pub(super) fn set(&self, lua: &Lua, fields: &Table, value: Bytes) -> mlua::Result<()> {
+        fields.raw_set(self.name, lua_string(lua, value)?)?;
+        self.guard(fields)
+    }
+
     /// Sets the field so that the call is doubtful until it has been read.
     pub(super) fn watch(
         &self,
@@ -43,7 +62,7 @@ impl Continuation {
         value: Bytes,
     ) -> mlua::Result<()> {
         fields.raw_set(true, lua_string(lua, &value)?)?;
-        fields.set_metatable(Some(self.metatable.clone()))?;
+        self.guard(fields)?;
         host.warnings.borrow_mut().note_cut_list(
             self.name,
             value,

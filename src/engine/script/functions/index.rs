@@ -184,18 +184,18 @@ fn list(call: &mut Call<'_>) -> mlua::Result<MultiValue> {
         let keys = push_keys(stack)?;
         stack.set_metatable(keys, FIRST);
         stack.pop_field(fields);
-        page.cursor()
-            .filter(|_| has_limit)
-            .into_iter()
-            .for_each(|cursor| stack.set_text(fields, "cursor", cursor));
         stack.pop_field(metatable);
         stack.push_text(PAGE_MARK);
         stack.push(&Value::Boolean(true))?;
         stack.pop_field(metatable);
         Ok(())
     })?;
-    if !has_limit && let Some(cursor) = page.cursor() {
-        call.cursor.watch(call.host, lua, &metatable.raw_get("__index")?, cursor.into())?;
+    if let Some(cursor) = page.cursor() {
+        let fields = metatable.raw_get("__index")?;
+        match has_limit {
+            true => call.cursor.set(lua, &fields, cursor.into())?,
+            false => call.cursor.watch(call.host, lua, &fields, cursor.into())?,
+        }
     }
     let items: Table =
         if has_values { lua.create_table()? } else { with_stack(lua, (), push_keys)?.1 };

@@ -10,7 +10,7 @@ use mlua::{Lua, MultiValue, Table, Value};
 
 use super::continuation::Continuation;
 use super::json::{self, PAGE_MARK};
-use crate::script::arguments::{self, Options, lua_string, value_or_message};
+use crate::script::arguments::{self, Options, value_or_message};
 use crate::script::host::Host;
 use crate::script::luau::binding::function;
 use crate::script::luau::raw::{FIRST, with_stack};
@@ -77,7 +77,7 @@ fn list(
         // would be an argument too many in `unpack(kvdb.list(…))`.
         let fields = lua.create_table()?;
         match has_limit {
-            true => fields.raw_set("more", lua_string(lua, last)?)?,
+            true => more.set(lua, &fields, last)?,
             false => more.watch(host, lua, &fields, last)?,
         }
         found.set_metatable(Some(lua.create_table_from([("__index", fields)])?))?;
@@ -117,7 +117,7 @@ fn records(
     keys.set_metatable(Some(array_mt.clone()))?;
     let fields = lua.create_table_from([("keys", keys)])?;
     match last {
-        Some(last) if has_limit => fields.raw_set("more", lua_string(lua, last)?)?,
+        Some(last) if has_limit => more.set(lua, &fields, last)?,
         Some(last) => more.watch(host, lua, &fields, last)?,
         None => {}
     }

@@ -153,3 +153,43 @@ fn only_the_filters_that_failed_a_strict_check_in_0_6_fail_it() {
         assert_eq!(counts, if is_error { (1, 0) } else { (0, 1) }, "{source}");
     }
 }
+
+#[test]
+fn a_key_without_its_final_colon_warns_in_each_place_that_takes_a_prefix() {
+    for place in [
+        "kvdb.list(X)",
+        "kvdb.list(X, {limit = 1})",
+        "kvdb.json.list(X)",
+        "kvdb.watch(X)",
+        "kvdb.scope.prefix = X",
+        "kvdb.access_token({prefix = X, ttl = 1})",
+        "kvdb.access_token{ttl = 1, prefix = X}",
+    ] {
+        for (value, warnings) in [
+            ("kvdb.key('cart', user)", 1),
+            ("kvdb.key('cart')", 1),
+            ("kvdb.key('cart', user, '')", 0),
+            ("kvdb.key('cart', 7)", 0),
+            ("kvdb.key(table.unpack({user}))", 0),
+            ("kvdb.key('cart', user) .. ':'", 0),
+            ("(kvdb.key('cart', user))", 0),
+        ] {
+            let direct = place.replace('X', value);
+            let by_variable = format!("local prefix = {value} {}", place.replace('X', "prefix"));
+            for source in [direct, by_variable] {
+                let source = format!("local user = kvdb.uuid() {source}");
+                assert_eq!(likely_hazards(&source).len(), warnings, "{source}");
+                assert!(likely_mistakes(&source, &[]).is_empty(), "{source}");
+            }
+        }
+    }
+    for source in [
+        "local key = kvdb.key('a', 'b') kvdb.get(key) kvdb.list(key .. ':')",
+        "local key = kvdb.key('a', 'b') key = key .. ':' kvdb.list(key)",
+        "local key = kvdb.key('a', 'b') key ..= ':' kvdb.list(key)",
+        "kvdb.list('a:', {start = kvdb.key('a', 'b')})",
+        "kvdb.respond(200, {prefix = kvdb.key('a', 'b')})",
+    ] {
+        assert!(likely_hazards(source).is_empty(), "{source}");
+    }
+}

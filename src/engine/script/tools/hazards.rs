@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::lint::Finding;
 use super::mistakes::{is_error_name, is_exempt, is_ours, likely_mistakes};
 use super::parameters::{Inputs, LOOK_AHEAD};
+use super::prefixes::open_prefixes;
 use super::validators::{early_exits, regular_expressions};
 use crate::script::luau::calls::{Call, callee, calls};
 use crate::script::luau::lexer::Token::{Sign, Text, Word};
@@ -46,6 +47,7 @@ pub fn likely_hazards(source: &str) -> Vec<Finding> {
         .iter()
         .filter_map(|call| code.check_results(*call))
         .chain(unchecked)
+        .chain(open_prefixes(&tokens, &calls))
         .chain(early_exits(&tokens))
         .chain(regular_expressions(source, &tokens))
         .collect();

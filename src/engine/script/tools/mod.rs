@@ -5,5 +5,6 @@ pub(super) mod lint;
 pub(super) mod location;
 pub(super) mod mistakes;
 mod parameters;
+mod prefixes;
 pub(super) mod test_file;
 mod validators;

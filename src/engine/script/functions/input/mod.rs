@@ -264,7 +264,7 @@ fn read(
             Ok(rule) => {
                 let mut texts = sources.texts_of(host, name)?;
                 sources.warn_if_unread(host, lua, name, &texts)?;
-                rule.gather(&mut texts)?;
+                rule.gather(name, &mut texts)?;
                 let field =
                     sources.field(stack, key)?.filter(|_| texts.is_empty() || !sources.is_fallback);
                 rule.apply(texts.into_iter().chain(field))?
