@@ -102,7 +102,7 @@ fn sweep(
     postponed: &mut u64,
 ) -> Result<Option<u64>> {
     let next = expiry::sweep(txn, rows)?;
-    let accepted = triggers::fire(cx, txn)
+    let accepted = triggers::fire(cx, txn, None)
         .and_then(|has_run| if has_run { cx.limits.check_quotas(txn) } else { Ok(()) });
     let Err(error) = accepted else { return Ok(next) };
     if is_node_failure(&error) {

@@ -45,7 +45,7 @@ pub(super) fn once(
         return Ok(Ran::Responded(answer));
     }
     let answer = Response { revision: txn.revision(), ..change(txn)? };
-    triggers::fire(cx, txn)?;
+    triggers::fire(cx, txn, None)?;
     retry::record(cx, txn, &answer, None)?;
     cx.limits.check_quotas(txn).map(|()| Ran::Responded(answer))
 }

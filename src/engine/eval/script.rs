@@ -67,7 +67,7 @@ pub(super) fn prefetch(
         _ => {
             let mut txn = cx.run(txn, &prepared)?.0.txn;
             txn.is_prefetch = true;
-            triggers::fire(cx, &mut txn).map(drop)
+            triggers::fire(cx, &mut txn, Some(&prepared.call.name)).map(drop)
         }
     }
 }
@@ -81,7 +81,7 @@ pub(super) fn finish(
     mut report: Report,
     took: Duration,
 ) -> Result<Response> {
-    let fired = triggers::fire(cx, &mut report.txn).map(drop);
+    let fired = triggers::fire(cx, &mut report.txn, Some(&call.name)).map(drop);
     if let Err(error) = &fired {
         report.result = Err(error.clone());
     }

@@ -30,6 +30,8 @@ pub struct Origin<'o> {
     /// `None` for apps, jobs, migrations and expiries.
     pub credential: Option<&'o Credential>,
     pub cause: Option<TraceContext>,
+    /// The script that was called; `None` for requests without one, and for expiries.
+    pub script: Option<&'o ScriptName>,
     pub is_sweep: bool,
 }
 
@@ -58,8 +60,12 @@ impl Firing {
         let request = HttpRequest { cause: origin.cause, ..HttpRequest::default() };
         let call =
             ScriptCall::new(ScriptName::parse(&trigger.script)?, Default::default(), request);
-        let kind =
-            CallKind::Trigger(Arc::new(TriggerContext { changes, caller, ..Default::default() }));
+        let kind = CallKind::Trigger(Arc::new(TriggerContext {
+            changes,
+            caller,
+            script: origin.script.cloned(),
+            ..Default::default()
+        }));
         let seed = entropy().0.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
         let (prepared, caller) =
             prepare_unattended(ScriptCall { entropy: entropy(), kind, ..call }, seed, txn)?;
@@ -116,7 +122,11 @@ impl Firing {
 }
 
 /// Runs all triggers that have changes, and returns true if there was one. After an error, the writes are discarded.
-pub(super) fn fire(cx: &mut Context<'_>, txn: &mut Transaction) -> Result<bool> {
+pub(super) fn fire(
+    cx: &mut Context<'_>,
+    txn: &mut Transaction,
+    script: Option<&ScriptName>,
+) -> Result<bool> {
     let (credential, cause) = match &cx.request.kind {
         BucketRequest::Operation(_, credential, cause) => (Some(credential), *cause),
         BucketRequest::Run(call, credential) => {
@@ -129,6 +139,7 @@ pub(super) fn fire(cx: &mut Context<'_>, txn: &mut Transaction) -> Result<bool> 
         Origin {
             credential,
             cause,
+            script,
             is_sweep: matches!(cx.request.kind, BucketRequest::Maintenance(_)),
         },
     );

@@ -73,13 +73,15 @@ pub struct TriggerContext {
     pub changes: Vec<Change>,
     /// The name of the client that has made them.
     pub caller: Option<String>,
+    /// The script that it has called.
+    pub script: Option<kvdb_core::kv::ScriptName>,
     /// The number of the change that the script is at, from 1; 0 outside of its loop.
     pub position: AtomicUsize,
 }
 
 impl PartialEq for TriggerContext {
     fn eq(&self, other: &Self) -> bool {
-        (&self.changes, &self.caller) == (&other.changes, &other.caller)
+        self.changes == other.changes && self.caller == other.caller && self.script == other.script
     }
 }
 

@@ -230,9 +230,10 @@ impl Group {
             .is_none()
             .then_some(run_as.unwrap_or(owner))
             .filter(|_| prepared.call.kind.job().is_none());
+        let name = prepared.call.name.clone();
+        let origin = Origin { credential, cause: None, script: Some(&name), is_sweep: false };
         let (report, _) = self.0.readers.run(prepared, txn, false).await?;
-        let report =
-            self.try_triggers(report, Origin { credential, cause: None, is_sweep: false }).await?;
+        let report = self.try_triggers(report, origin).await?;
         let took = begun.elapsed();
         let Report {
             mut txn,

@@ -42,21 +42,21 @@ fn next(host: &Host, lua: &Lua, position: Table) -> mlua::Result<Results> {
     let (key, event) = change;
     let bytes = key.len() + old.iter().chain(&new).map(bytes::Bytes::len).sum::<usize>();
     host.budget.charge_bytes(bytes)?;
+    // A request that finds a key expired has not caused that.
+    let is_caused = *event != triggers::Event::Expire;
+    let caller = context.caller.as_deref().filter(|_| is_caused);
+    let script = context.script.as_ref().filter(|_| is_caused);
+    let request = session.request.cause.filter(|_| is_caused).map(|cause| cause.request.digits());
     results(lua, bytes, |stack| {
-        let table = stack.push_record(6);
+        let table = stack.push_record(8);
         let texts = [
             ("key", Some(&key[..])),
             ("event", Some(event.name().as_bytes())),
             ("old", old.as_deref()),
             ("new", new.as_deref()),
-            (
-                "caller",
-                context
-                    .caller
-                    .as_ref()
-                    .filter(|_| *event != triggers::Event::Expire)
-                    .map(String::as_bytes),
-            ),
+            ("caller", caller.map(str::as_bytes)),
+            ("script", script.map(|name| name.as_str().as_bytes())),
+            ("request", request.as_ref().map(|digits| &digits[..])),
         ];
         texts.into_iter().for_each(|(name, text)| {
             text.into_iter().for_each(|text| stack.set_text(table, name, text))
