@@ -89,9 +89,16 @@ impl Migrate {
             ));
         }
         let earlier = earlier.filter(|_| !self.again);
-        if let Some(Migration { migrated, .. }) =
+        if let Some(Migration { migrated, sha256, .. }) =
             earlier.as_ref().filter(|own| own.state == MigrationState::Done)
         {
+            // Not every credential that may migrate may also list scripts.
+            let scripts = client.scripts(bucket).await.unwrap_or_default();
+            if scripts.iter().any(|own| own.name == *script && own.sha256 != *sha256) {
+                note(&format!(
+                    "warning: `{script}` has changed since it ran, and its new code has not run"
+                ));
+            }
             return report(&format!(
                 "migration `{script}` was done before, for {migrated} keys: --again repeats it"
             ));

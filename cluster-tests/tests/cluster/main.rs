@@ -37,6 +37,7 @@ mod lock_command;
 mod many_calls;
 mod membership;
 mod moves;
+mod one_off;
 mod operator;
 mod outside_suites;
 mod procedures;

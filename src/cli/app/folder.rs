@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use kvdb_core::api::logs::one_line;
+use kvdb_core::kv::app::lists::check_lists;
 use kvdb_core::kv::jobs::Json;
 use kvdb_core::kv::limits::{FILE_BYTES_MAX, FILES_BYTES_MAX, FILES_MAX, SCRIPT_SOURCE_BYTES_MAX};
 use kvdb_core::kv::{AppConfig, FilePath, ScriptName};
@@ -14,6 +15,7 @@ use sha2::{Digest, Sha256};
 use walkdir::{DirEntry, WalkDir};
 
 use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io::note;
 
 pub(super) const CONFIG: &str = "app.toml";
 pub(super) const SCRIPTS: &str = "scripts";
@@ -198,6 +200,11 @@ fn read_config(dir: &Path) -> Result<Option<(AppConfig, String)>, CliError> {
         Err(error) => Err(about(path, error)),
         Ok(content) => {
             let text = text(path, &content)?.trim_start_matches('\u{feff}');
+            // The typed parser reports a wrong syntax.
+            let warnings = check_lists(&toml::from_str(text).unwrap_or_default());
+            for warning in warnings.map_err(|error| about(path, error))? {
+                note(&format!("warning: {CONFIG}: {warning}"));
+            }
             let mut config: AppConfig =
                 toml::from_str(text).map_err(|error| about(path, error.to_string().trim_end()))?;
             config.jobs.values_mut().flat_map(|job| &mut job.args).for_each(dates_as_text);

@@ -67,7 +67,10 @@ impl Push {
         let version = stored.as_ref().map(|app| app.version);
         let stored = stored.unwrap_or_default();
         let changes = compare(&folder, &stored);
-        let url = client.app_url(&self.bucket);
+        let url = match folder.config.main.is_none() && folder.files.is_empty() {
+            true => client.scripts_url(&self.bucket),
+            false => client.app_url(&self.bucket),
+        };
         if version.is_some() && changes.is_empty() && folder.config == stored.config {
             note(&format!("no changes: version {} is at {url}", stored.version));
             return Ok(());

@@ -82,6 +82,11 @@ impl Client {
         format!("{}/~{bucket}/", self.transport.first_url())
     }
 
+    /// The URL below which a bucket's scripts are called.
+    pub fn scripts_url(&self, bucket: &str) -> String {
+        format!("{}{}", self.transport.first_url(), paths::scripts(bucket))
+    }
+
     /// Describes a bucket's app; `None` if nothing was pushed.
     pub async fn app(&self, bucket: &str) -> Result<Option<AppInfo>> {
         let app = self.transport.read_json(self.request(Method::GET, &paths::app(bucket))).await;

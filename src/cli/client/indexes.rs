@@ -22,6 +22,17 @@ impl IndexQuery {
     }
 }
 
+/// The response to a query.
+pub struct IndexPage {
+    /// The body, or the error that the node has responded with.
+    pub body: Result<Bytes>,
+    /// The cursor of the next page.
+    pub cursor: Option<String>,
+    pub revision: Option<u64>,
+    /// The node's warnings about the query, which an error can have too.
+    pub warnings: Vec<String>,
+}
+
 impl Client {
     /// Lists a bucket's indexes.
     pub async fn indexes(&self, bucket: &str) -> Result<Vec<IndexInfo>> {
@@ -89,14 +100,33 @@ impl Client {
         part: &str,
         query: &IndexQuery,
     ) -> Result<(Bytes, Option<String>)> {
+        let page = self.index_page(bucket, name, part, query).await?;
+        Ok((page.body?, page.cursor))
+    }
+
+    /// The same with the revision and the warnings.
+    pub async fn index_page(
+        &self,
+        bucket: &str,
+        name: &str,
+        part: &str,
+        query: &IndexQuery,
+    ) -> Result<IndexPage> {
         let pairs: Vec<_> = query
             .0
             .iter()
             .map(|(name, value)| format!("{name}={}", paths::parameter(value)))
             .collect();
         let path = format!("{}/{part}?{}", paths::index(bucket, name), pairs.join("&"));
-        let response = self.index_call(self.request(Method::GET, &path)).await?;
-        Ok((response.body, text(&response.headers, paths::CURSOR).map(str::to_owned)))
+        let request = self.request(Method::GET, &path);
+        let response = self.transport.send(&request).await?;
+        let checked = self.transport.check(&request, &response).map_err(name_older_version);
+        Ok(IndexPage {
+            cursor: text(&response.headers, paths::CURSOR).map(str::to_owned),
+            revision: super::list::revision(&response.headers),
+            warnings: super::warnings(&response),
+            body: checked.map(|()| response.body),
+        })
     }
 
     /// Lists a bucket's migrations.

@@ -9,6 +9,7 @@ mod backup;
 mod coordination;
 mod indexes;
 mod jobs;
+mod list;
 mod moves;
 mod printed;
 mod relay;
@@ -32,8 +33,9 @@ use kvdb_replica::tls::ClientTls;
 
 pub use self::app::LogQuery;
 pub use self::backup::{Chunks, Parts};
-pub use self::indexes::IndexQuery;
+pub use self::indexes::{IndexPage, IndexQuery};
 pub use self::jobs::JobQuery;
+pub use self::list::ListStream;
 pub(crate) use self::transactions::{BULK_BYTES_MIN, ROOM_WAIT};
 pub use self::types::{Entry, ListFormat, ListOptions, ScriptMode};
 pub use kvdb_client::internal::transport::parse_urls;

@@ -1,21 +1,22 @@
-//! `kvdb list`: all keys of a bucket, page by page.
+//! `kvdb list`: the keys of a bucket at one revision.
+//!
+//! A node streams a list from one view, so the command makes one request. If that breaks off, or the reader holds it up, the
+//! command continues after the last whole entry, and warns if the revision has changed by then.
 
 use std::ffi::OsString;
 
-use bytes::Bytes;
 use clap::Args;
+use kvdb_core::kv::limits::LIST_LIMIT_DEFAULT;
 
+use super::printer::{Printer, Reader};
 use crate::cli::client::{Client, Entry, ListFormat, ListOptions};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{StatusLine, print, print_lines};
 use crate::cli::terminal::key_encoding::{KeyForm, push_line};
+use crate::cli::terminal::revisions::Revisions;
 
-/// Maximum number of keys in a page.
-const PAGE_KEYS: usize = 10_000;
-/// Number of keys in the first page with values.
-const PAGE_VALUES: usize = 1_000;
-/// Size of a page from which on the next one has fewer keys. A page is held in memory.
-const PAGE_BYTES: usize = 8 << 20;
+/// A node reads a list twice to find the cursor at its limit, unless the bucket has fewer keys. So a long list asks for this many.
+const NO_LIMIT: usize = i64::MAX as usize;
 
 #[derive(Debug, Args)]
 pub(crate) struct List {
@@ -54,77 +55,188 @@ pub(crate) struct List {
 
 impl List {
     pub(crate) async fn run(self, client: &Client) -> Result<(), CliError> {
-        let exact = self.null || self.form.encoded;
-        let mut options = ListOptions {
-            prefix: self.form.read(self.prefix),
-            start: self.start.map(|key| self.form.read(key)),
-            end: self.end.map(|key| self.form.read(key)),
-            values: self.values,
-            reverse: self.reverse,
-            stale: self.stale,
-            format: if exact || self.json { ListFormat::JsonLines } else { ListFormat::Text },
-            limit: None,
-            cursor: None,
+        let form = match self {
+            List { json: true, .. } => Form::Json,
+            List { null: true, .. } => Form::Null,
+            _ if self.form.encoded => Form::Encoded,
+            _ => Form::Text,
         };
-        let (mut page, mut listed) = (if self.values { PAGE_VALUES } else { PAGE_KEYS }, 0);
-        let most = self.limit.unwrap_or(usize::MAX);
-        let status = StatusLine::new();
-        loop {
-            options.limit = Some(page.min(most.saturating_sub(listed)));
-            let (lines, cursor) = client.list(&self.bucket, &options).await?;
-            match exact {
-                true => print(&rewrite(&lines, self.form.encoded)?)?,
-                false => print_lines(&lines)?,
-            }
-            listed += memchr::memchr_iter(b'\n', &lines).count();
-            if cursor.is_none() || listed >= most {
-                return Ok(());
-            }
-            status.show(&format!("{listed} keys"));
-            options.cursor = cursor;
-            if lines.len() > PAGE_BYTES {
-                page = page.div_ceil(2);
-            }
-        }
+        let mut listing = Listing {
+            bucket: self.bucket,
+            options: ListOptions {
+                prefix: self.form.read(self.prefix),
+                start: self.start.map(|key| self.form.read(key)),
+                end: self.end.map(|key| self.form.read(key)),
+                values: self.values,
+                reverse: self.reverse,
+                stale: self.stale,
+                // Only this format tells the last key exactly.
+                format: ListFormat::JsonLines,
+                limit: None,
+                cursor: None,
+            },
+            form,
+            most: self.limit.unwrap_or(usize::MAX),
+            listed: 0,
+            revisions: Revisions::default(),
+            status: StatusLine::new(),
+        };
+        let is_exact = matches!(form, Form::Null | Form::Encoded);
+        let mut printer = Printer::start(if is_exact { print } else { print_lines });
+        let listed = listing.list_all(client, &mut printer).await;
+        printer.finish().await.and(listed)
     }
 }
 
-/// Writes lines of JSON as encoded lines, or as bytes that end with NUL.
-fn rewrite(lines: &Bytes, encoded: bool) -> Result<Vec<u8>, CliError> {
-    let mut text = Vec::new();
-    for line in lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
-        let entry = Entry::parse(line)
-            .map_err(|error| CliError::Other(format!("the list cannot be read: {error}")))?;
-        if encoded {
-            push_line(&mut text, &entry, true);
-            continue;
+/// The part of a list that is still to come.
+struct Listing {
+    bucket: String,
+    options: ListOptions,
+    form: Form,
+    most: usize,
+    listed: usize,
+    revisions: Revisions,
+    status: StatusLine,
+}
+
+/// The end of one request.
+#[derive(PartialEq, Eq)]
+enum Ended {
+    /// Nothing more is to be printed.
+    Done,
+    /// Another request must continue the list.
+    Early,
+}
+
+impl Listing {
+    async fn list_all(&mut self, client: &Client, printer: &mut Printer) -> Result<(), CliError> {
+        while self.request(client, printer).await? == Ended::Early {
+            if printer.drain().await == Reader::Gone {
+                break;
+            }
         }
-        let parts = [Some(&entry.key), entry.value.as_ref()];
-        if parts.into_iter().flatten().any(|part| part.contains(&0)) {
-            let message = "a key or value contains NUL, so -0 cannot separate them: use --encoded";
-            return Err(CliError::Other(message.to_owned()));
-        }
-        text.extend_from_slice(&entry.key);
-        if let Some(value) = &entry.value {
-            text.push(b'=');
-            text.extend_from_slice(value);
-        }
-        text.push(0);
+        Ok(())
     }
-    Ok(text)
+
+    /// Prints the entries of one request. It fails only if it has made no progress.
+    async fn request(&mut self, client: &Client, printer: &mut Printer) -> Result<Ended, CliError> {
+        let listed_before = self.listed;
+        let left = self.most - self.listed;
+        self.options.limit = Some(if left <= LIST_LIMIT_DEFAULT { left } else { NO_LIMIT });
+        let mut stream = client.open_list(&self.bucket, &self.options).await?;
+        self.revisions.note(stream.revision);
+        loop {
+            let lines = match stream.next_lines().await {
+                Ok(Some(lines)) => lines,
+                Ok(None) if stream.has_more && self.listed > listed_before => {
+                    return Ok(Ended::Early);
+                }
+                Ok(None) => return Ok(Ended::Done),
+                Err(_) if self.listed > listed_before => return Ok(Ended::Early),
+                Err(error) => return Err(error.into()),
+            };
+            let text = self.take(&lines)?;
+            match printer.push(text).await {
+                _ if self.listed == self.most => return Ok(Ended::Done),
+                Reader::KeepsUp => {}
+                Reader::IsSlow => return Ok(Ended::Early),
+                Reader::Gone => return Ok(Ended::Done),
+            }
+        }
+    }
+
+    /// Returns the output for whole lines of JSON, and leaves their keys out of the next request.
+    fn take(&mut self, lines: &[u8]) -> Result<Vec<u8>, CliError> {
+        let mut text = Vec::new();
+        let mut last = None;
+        for line in lines.split_inclusive(|byte| *byte == b'\n').take(self.most - self.listed) {
+            self.form.push(&mut text, line)?;
+            self.listed += 1;
+            last = Some(line);
+        }
+        if let Some(Entry { key, .. }) = last.map(parse).transpose()? {
+            match self.options.reverse {
+                true => self.options.end = Some(key.into()),
+                false => self.options.start = Some([&key, &b"\0"[..]].concat()),
+            }
+        }
+        if self.listed >= LIST_LIMIT_DEFAULT {
+            self.status.show(&format!("{} keys", self.listed));
+        }
+        Ok(text)
+    }
+}
+
+fn parse(line: &[u8]) -> Result<Entry, CliError> {
+    Entry::parse(line).map_err(|error| CliError::Other(format!("the list cannot be read: {error}")))
+}
+
+/// The form of the output.
+#[derive(Clone, Copy)]
+enum Form {
+    /// The text format of a node: `KEY=VALUE`, with each newline as `\n`.
+    Text,
+    Json,
+    Encoded,
+    Null,
+}
+
+impl Form {
+    /// Appends the entry in a line of JSON.
+    fn push(self, text: &mut Vec<u8>, line: &[u8]) -> Result<(), CliError> {
+        match self {
+            Form::Json => text.extend_from_slice(line),
+            Form::Encoded => push_line(text, &parse(line)?, true),
+            Form::Text => {
+                let entry = joined(parse(line)?);
+                let parts = Vec::from_iter(entry.split(|byte| *byte == b'\n'));
+                text.extend(parts.join(&b"\\n"[..]));
+                text.push(b'\n');
+            }
+            Form::Null => {
+                let entry = joined(parse(line)?);
+                if entry.contains(&0) {
+                    let message =
+                        "a key or value contains NUL, so -0 cannot separate them: use --encoded";
+                    return Err(CliError::Other(message.to_owned()));
+                }
+                text.extend(entry);
+                text.push(0);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns `KEY`, or `KEY=VALUE`.
+fn joined(Entry { key, value }: Entry) -> Vec<u8> {
+    match value {
+        Some(value) => [key, value].join(&b'='),
+        None => key.into(),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn written(form: Form, lines: &[u8]) -> Result<Vec<u8>, CliError> {
+        let mut text = Vec::new();
+        lines
+            .split_inclusive(|byte| *byte == b'\n')
+            .try_for_each(|line| form.push(&mut text, line))?;
+        Ok(text)
+    }
+
     #[test]
-    fn entries_are_encoded_or_end_with_nul() {
-        let lines = Bytes::from_static(b"[\"a b\",\"x\\ny\"]\n\"c\"\n");
-        assert_eq!(rewrite(&lines, true).unwrap(), b"a%20b=x%0Ay\nc\n");
-        assert_eq!(rewrite(&lines, false).unwrap(), b"a b=x\ny\0c\0");
-        let with_nul = Bytes::from_static(b"\"a\\u0000x\"\n");
-        assert_eq!(rewrite(&with_nul, true).unwrap(), b"a%00x\n");
-        assert!(rewrite(&with_nul, false).is_err());
+    fn entries_are_text_or_encoded_or_end_with_nul() {
+        let lines = b"[\"a b\",\"x\\ny\"]\n\"c\"\n";
+        assert_eq!(written(Form::Text, lines).unwrap(), b"a b=x\\ny\nc\n");
+        assert_eq!(written(Form::Json, lines).unwrap(), lines);
+        assert_eq!(written(Form::Encoded, lines).unwrap(), b"a%20b=x%0Ay\nc\n");
+        assert_eq!(written(Form::Null, lines).unwrap(), b"a b=x\ny\0c\0");
+        let with_nul = b"\"a\\u0000x\"\n";
+        assert_eq!(written(Form::Encoded, with_nul).unwrap(), b"a%00x\n");
+        assert!(written(Form::Null, with_nul).is_err());
     }
 }

@@ -4,4 +4,5 @@ pub(super) mod batch;
 pub(super) mod keys;
 pub(super) mod list;
 mod prefix;
+mod printer;
 pub(super) mod watch;

@@ -5,8 +5,9 @@ use kvdb_core::kv::index::Scalar;
 use kvdb_core::kv::limits::LIST_LIMIT_DEFAULT;
 
 use super::{Named, Result};
-use crate::cli::client::{Client, IndexQuery};
-use crate::cli::terminal::io::print_lines;
+use crate::cli::client::{Client, IndexPage, IndexQuery};
+use crate::cli::terminal::io::{note, print_lines};
+use crate::cli::terminal::revisions::Revisions;
 
 /// Selects the entries of an index.
 #[derive(Debug, Default, Args)]
@@ -81,10 +82,17 @@ impl Query {
         query.set("reverse", self.reverse.then_some("true"));
         query.set("format", Some(if self.json { "jsonl" } else { "text" }));
         query.set("skip", self.skip.map(|skip| skip.to_string()));
+        let mut revisions = Revisions::default();
+        let mut is_first = true;
         loop {
             query.set("limit", Some(left.min(LIST_LIMIT_DEFAULT).to_string()));
-            let (lines, cursor) =
-                client.query_index(&self.named.bucket, &self.named.name, "keys", &query).await?;
+            let IndexPage { body, cursor, revision, warnings } =
+                client.index_page(&self.named.bucket, &self.named.name, "keys", &query).await?;
+            if std::mem::take(&mut is_first) {
+                warn(&warnings);
+            }
+            let lines = body?;
+            revisions.note(revision);
             print_lines(&lines)?;
             left = left.saturating_sub(memchr::memchr_iter(b'\n', &lines).count());
             if cursor.is_none() || left == 0 {
@@ -103,6 +111,14 @@ pub(super) async fn print(
     part: &str,
     query: &IndexQuery,
 ) -> Result<()> {
-    let (body, _) = client.query_index(&named.bucket, &named.name, part, query).await?;
-    print_lines(&[body.trim_ascii_end(), b"\n"].concat())
+    let page = client.index_page(&named.bucket, &named.name, part, query).await?;
+    warn(&page.warnings);
+    print_lines(&[page.body?.trim_ascii_end(), b"\n"].concat())
+}
+
+/// A shell removes the quotes that the node's warnings ask for.
+fn warn(warnings: &[String]) {
+    for warning in warnings {
+        note(&format!("warning: {warning}. In a shell, write '\"7\"' for text"));
+    }
 }

@@ -144,7 +144,12 @@ impl Load {
         let mut indexes = self.indexes(target).await?;
         let (mut batches, progress) = (input.read(true)?, StatusLine::alone());
         let (mut tally, mut first, mut largest) = (Tally::default(), None, None::<Row>);
+        let mut wrong_type = None;
         while let Some(rows) = batches.next().await {
+            if let Some(template) = &self.layout.key_template {
+                wrong_type = wrong_type
+                    .or_else(|| rows.iter().find_map(|row| template.check_types(&row.value)));
+            }
             let present = if self.overwrite && !self.dry_run {
                 Vec::new()
             } else {
@@ -159,6 +164,7 @@ impl Load {
         drop(progress);
         let read = batches.finish().await?;
         read.remarks.iter().for_each(|remark| note(remark));
+        wrong_type.inspect(|warning| note(&format!("warning: {warning}")));
         let duplicates = match read.duplicates {
             Some(found) => Some(input.describe(&found).await?),
             None => None,

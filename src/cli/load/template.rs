@@ -1,6 +1,9 @@
 //! Builds keys from the fields and the number of a record.
 
+use std::cell::LazyCell;
+
 use kvdb_core::kv::key_parts;
+use serde_json::Value;
 
 /// The argument of `--key-template`.
 #[derive(Clone, Debug)]
@@ -48,6 +51,24 @@ impl Template {
         })
     }
 
+    /// Warns if a stored record has a field of another type than its part of the key. A script would build another key from it.
+    pub(super) fn check_types(&self, value: &[u8]) -> Option<String> {
+        let record = LazyCell::new(|| serde_json::from_slice::<Value>(value).unwrap_or_default());
+        self.0.iter().find_map(|part| {
+            let Part::Field(name) = part else { return None };
+            let (name, kind) = split_type(name)?;
+            let nested = || record.pointer(&format!("/{}", name.replace('.', "/")));
+            let (stored, remedy) = match (kind, record.get(name).or_else(nested)?) {
+                ("integer", Value::String(_)) => ("text", format!("pass --number {name} for CSV, or convert the field in the file")),
+                ("string", Value::Number(_)) => ("a number", format!("write {{{name}:integer}}, or store the field as text")),
+                _ => return None,
+            };
+            Some(format!(
+                "`{name}` is stored as {stored}, but its part of the key has the type {kind}, so `kvdb.key` builds another key from the record: {remedy}"
+            ))
+        })
+    }
+
     /// Builds the key of a record. `field` returns the text of one of its fields.
     pub(super) fn key(
         &self,
@@ -83,6 +104,12 @@ fn typed(
         match (kind, text.trim().parse::<i64>()) {
             ("string", _) => key_parts::push_text(&mut part, text.as_bytes()),
             (_, Ok(int @ 0..)) => key_parts::push_digits(&mut part, int.unsigned_abs()),
+            // As text, `7.0` would get a key that no script looks for.
+            _ if text.contains('.') && text.trim().parse::<f64>().is_ok() => {
+                return Err(format!(
+                    "`{name}` is no whole number from 0: write it without a decimal point"
+                ));
+            }
             _ => {
                 return Err(format!(
                     "`{name}` is no whole number from 0: correct it, or write {{{name}:string}}"

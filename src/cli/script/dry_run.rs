@@ -198,6 +198,7 @@ fn remarks(ran: &DryRun, writes: &[Entry], expiries: &[Option<u64>]) -> Vec<Stri
         let cut: String = text.chars().take(SHOWN_MAX).collect();
         if cut.len() < text.len() { cut + "…" } else { cut }
     };
+    let shown_writes = writes.len();
     let error = ran.error.iter().map(|error| format!("it would fail: {error}"));
     let logs = ran.logs.iter().map(|line| format!("it would log: {line}"));
     let writes = writes.iter().map(|entry| match &entry.value {
@@ -226,9 +227,7 @@ fn remarks(ran: &DryRun, writes: &[Entry], expiries: &[Option<u64>]) -> Vec<Stri
         None => format!("it would cancel job {}", write.id),
     });
     let mut remarks: Vec<_> = error.chain(logs).chain(writes).chain(jobs).chain(refused).collect();
-    if ran.truncated {
-        remarks.push("there is more than a node reports, so the output, the log, the writes or the count of keys read is incomplete".to_owned());
-    }
+    remarks.extend(omissions(ran, shown_writes));
     remarks.extend(
         ran.unkept_modules.iter().map(|module| format!("every call evaluates the module {module}")),
     );
@@ -251,12 +250,35 @@ fn remarks(ran: &DryRun, writes: &[Entry], expiries: &[Option<u64>]) -> Vec<Stri
     remarks.push(format!(
         "status {}, {} keys read, {} steps, {} µs, {} KiB of memory; nothing was kept",
         ran.status,
-        ran.reads.len(),
+        ran.totals.map_or(ran.reads.len() as u64, |totals| totals.reads),
         cost.fuel,
         cost.micros,
         cost.memory.div_ceil(1024)
     ));
     remarks
+}
+
+/// Names each part that the command shows only in part.
+fn omissions(ran: &DryRun, shown_writes: usize) -> Vec<String> {
+    let Some(totals) = ran.totals else {
+        let notice = "there is more than a node reports, so the output, the log, the writes or the count of keys read is incomplete";
+        return Vec::from_iter(ran.truncated.then(|| notice.to_owned()));
+    };
+    let output_bytes = match &ran.output_base64 {
+        Some(text) => text.trim_end_matches('=').len() * 3 / 4,
+        None => ran.output.as_deref().map_or(0, str::len),
+    };
+    let notice = |what: &str, shown: usize, total: u64| {
+        ((shown as u64) < total).then(|| format!("{shown} of {total} {what} are shown"))
+    };
+    let notices = [
+        notice("bytes of output", output_bytes, totals.output_bytes),
+        notice("log lines", ran.logs.len(), totals.logs),
+        notice("writes", shown_writes, totals.writes),
+        notice("jobs", ran.jobs.len(), totals.jobs),
+        notice("refused writes", ran.refused_writes.len(), totals.refused_writes),
+    ];
+    notices.into_iter().flatten().collect()
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 mod dry_run;
 
+use std::io::IsTerminal;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand, ValueEnum};
@@ -259,9 +260,15 @@ fn print_list(scripts: &[ScriptInfo], json: bool) -> Result<()> {
     let rows = scripts.iter().map(|script| {
         let mut row = cells(script);
         row.insert(0, script.name.clone());
+        // In a pipe, the line of an open script stays as releases print it.
+        let anyone = script.callers.clone().filter(|_| std::io::stdout().is_terminal());
+        row.push(script.restricted_to().or(anyone).unwrap_or_default());
         row
     });
-    print_rows(&["name", "version", "bytes", "readonly", "run_as"], &rows.collect::<Vec<_>>())
+    print_rows(
+        &["name", "version", "bytes", "readonly", "run_as", "callers"],
+        &rows.collect::<Vec<_>>(),
+    )
 }
 
 /// The version, the size, and what is special about the mode.

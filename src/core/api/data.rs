@@ -117,6 +117,26 @@ pub struct DryRun<'a> {
     /// True if anything was left out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub truncated: bool,
+    /// The true sizes of the parts that limits may shorten; since 0.9.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub totals: Option<DryRunTotals>,
+}
+
+/// The true sizes of the parts of a dry run's report.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct DryRunTotals {
+    /// Keys that it read.
+    pub reads: u64,
+    /// Keys that it wrote.
+    pub writes: u64,
+    /// Jobs that it scheduled or cancelled.
+    pub jobs: u64,
+    /// Lines in its log.
+    pub logs: u64,
+    /// Writes that were rejected.
+    pub refused_writes: u64,
+    /// Bytes of its body.
+    pub output_bytes: u64,
 }
 
 /// The cost of a dry run.

@@ -35,7 +35,7 @@ pub mod types;
 pub mod usage;
 
 pub use crate::kv::Deleted;
-pub use data::{BatchResponse, DryRun, DryRunCost, Headers, KeyValue, text_fields};
+pub use data::{BatchResponse, DryRun, DryRunCost, DryRunTotals, Headers, KeyValue, text_fields};
 pub use error::{Applied, ErrorCode};
 pub use health::{Health, HealthReason, WarningKind};
 pub use reason::ErrorReason;

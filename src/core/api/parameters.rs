@@ -226,4 +226,9 @@ pub const RESPONSE_HEADERS: &[(&str, &str, &str)] = &[
     ),
     ("X-Kvdb-Revision", "integer", "The bucket revision that the response reflects"),
     ("X-Kvdb-Truncated", "string", "`true` if the default limit applied, or a node is missing"),
+    (
+        "X-Kvdb-Warning",
+        "string",
+        "A likely mistake in the request, which has not changed the result",
+    ),
 ];

@@ -464,6 +464,13 @@ pub struct ScriptInfo {
     pub bytes: u64,
     /// SHA-256 of its source, in hex.
     pub sha256: String,
+    /// Those who may call it: `anyone` who may execute scripts, only the `owner`, or the owner and named `tokens`. With the last,
+    /// it has the owner's permissions. A list of versions, and nodes before 0.9, omit this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub callers: Option<String>,
+    /// The names of those tokens.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tokens: Option<Vec<String>>,
     /// True if it cannot write. Every node runs such a script, not only the leader.
     #[serde(default)]
     pub readonly: bool,
@@ -471,6 +478,16 @@ pub struct ScriptInfo {
     #[serde(default)]
     #[schemars(extend("enum" = ["caller", "owner"]))]
     pub run_as: String,
+}
+
+impl ScriptInfo {
+    /// Names its callers in one word, unless anyone may call it.
+    pub fn restricted_to(&self) -> Option<String> {
+        match &self.tokens {
+            Some(names) => Some(format!("tokens:{}", names.join(","))),
+            None => self.callers.clone().filter(|callers| callers != "anyone"),
+        }
+    }
 }
 
 /// The answer of `GET /BUCKET/scripts/NAME?metrics`: figures of the answering node since its start.

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::{Method, StatusCode};
 use kvdb_core::api::jobs::JobWrite;
-use kvdb_core::api::{self, Applied, DryRunCost, ErrorCode, Headers, KeyValue, text_fields};
+use kvdb_core::api::{
+    self, Applied, DryRunCost, DryRunTotals, ErrorCode, Headers, KeyValue, text_fields,
+};
 use kvdb_core::kv::{Credential, ScriptName};
 use kvdb_engine::script::ScriptCall;
 use kvdb_node::group::DryRun;
@@ -24,7 +26,9 @@ pub(super) const NAME: &str = "dry_run";
 /// The parameter with the credential whose permissions the script gets: a key, a token, or [`STRANGER`].
 const RUN_AS: &str = "dry_run_as";
 const STRANGER: &str = "stranger";
-/// Maximum bytes that are shown of an output, an error or a value.
+/// Maximum bytes of the output in JSON. `--script-output-bytes` limits it already, but escapes can make it six times as long.
+const OUTPUT_JSON_BYTES_MAX: usize = 16 << 20;
+/// Maximum bytes that are shown of an error or a value.
 const TEXT_BYTES_MAX: usize = 64 << 10;
 /// Maximum items, and maximum bytes of them, that are shown of the keys read, of the writes and of the log.
 const LIST_ITEMS_MAX: usize = 1000;
@@ -83,14 +87,24 @@ fn report(ran: &DryRun) -> api::DryRun<'_> {
             (ErrorCode::of(error).status().as_u16(), &[][..], &[][..], Some(error.to_string()))
         }
     };
-    let (output, output_base64) = text_fields(beginning(body));
+    let shown_body = shown_output(body);
+    let (output, output_base64) = text_fields(shown_body);
     let micros = u64::try_from(ran.took.as_micros()).unwrap_or(u64::MAX);
     api::DryRun {
         status,
         headers: Headers(headers),
         output,
         output_base64,
-        truncated: body.len().max(error.as_ref().map_or(0, String::len)) > TEXT_BYTES_MAX
+        totals: Some(DryRunTotals {
+            reads: ran.reads.len() as u64,
+            writes: ran.writes.len() as u64,
+            jobs: ran.jobs.len() as u64,
+            logs: ran.log.len() as u64,
+            refused_writes: ran.refused_writes.count,
+            output_bytes: body.len() as u64,
+        }),
+        truncated: shown_body.len() < body.len()
+            || error.as_ref().is_some_and(|error| error.len() > TEXT_BYTES_MAX)
             || reads.len() < ran.reads.len()
             || writes.len() < ran.writes.len()
             || writes.iter().any(|(_, value)| is_value_cut(value))
@@ -135,6 +149,24 @@ fn describe_write((key, value): &(Bytes, Option<Bytes>)) -> KeyValue {
 
 fn is_value_cut(value: &Option<Bytes>) -> bool {
     value.as_ref().is_some_and(|value| value.len() > TEXT_BYTES_MAX)
+}
+
+/// The part of an output that is shown: all of it, unless its JSON would be too long.
+fn shown_output(body: &[u8]) -> &[u8] {
+    let Ok(text) = std::str::from_utf8(body) else {
+        // Base64 needs four bytes for three.
+        return body.split_at(body.len().min(OUTPUT_JSON_BYTES_MAX / 4 * 3)).0;
+    };
+    let mut json_bytes = 0;
+    let first_beyond = text.char_indices().find(|(_, letter)| {
+        json_bytes += match letter {
+            '"' | '\\' | '\n' | '\r' | '\t' => 2,
+            '\0'..' ' => 6,
+            _ => letter.len_utf8(),
+        };
+        json_bytes > OUTPUT_JSON_BYTES_MAX
+    });
+    body.split_at(first_beyond.map_or(body.len(), |(at, _)| at)).0
 }
 
 /// The part of a text that is shown. If the text is UTF-8, so is that part.
@@ -209,6 +241,7 @@ mod tests {
             "logs": ["x \"y\""],
             "refused_writes": ["no"],
             "cost": {"fuel": 3, "micros": 11, "memory": 5},
+            "totals": {"reads": 2, "writes": 2, "jobs": 0, "logs": 1, "refused_writes": 1, "output_bytes": 3},
         });
         assert_eq!(report_of_success, expected);
         let failed = reported(Err(Error::Script { message: "line 1: no".into(), traceback: None }));
@@ -236,11 +269,15 @@ mod tests {
             took: Duration::from_micros(11),
         };
         let text = to_json(&report(&ran)).unwrap();
-        let most = 6 * (TEXT_BYTES_MAX + 3 * LIST_BYTES_MAX) + 3 * 100 * LIST_ITEMS_MAX;
+        let most = OUTPUT_JSON_BYTES_MAX + 6 * 3 * LIST_BYTES_MAX + 3 * 100 * LIST_ITEMS_MAX;
         assert!(text.len() < most, "{}", text.len());
         let report: serde_json::Value = serde_json::from_slice(&text).unwrap();
         let len = |value: &serde_json::Value| value.as_str().unwrap().len();
-        assert_eq!((&report["truncated"], len(&report["output"])), (&true.into(), TEXT_BYTES_MAX));
+        assert_eq!(
+            (&report["truncated"], len(&report["output"])),
+            (&true.into(), OUTPUT_JSON_BYTES_MAX / 6)
+        );
+        assert_eq!(report["totals"]["output_bytes"], 8 << 20);
         assert_eq!(report["reads"].as_array().unwrap().len(), LIST_ITEMS_MAX);
         let writes = report["writes"].as_array().unwrap();
         let first = (&writes[0]["truncated"], len(&writes[0]["value"]));

@@ -13,6 +13,7 @@ use super::indexes::name;
 use super::list::writer::Writer;
 use crate::request::head::RequestHead;
 use crate::response::consistency::{parse_consistency, with_age};
+use crate::response::failure::error_response;
 use crate::response::format::Format;
 use crate::response::{self, CURSOR, JSON, Outcome, TRUNCATED, respond};
 use crate::server::state::ServerState;
@@ -20,7 +21,17 @@ use crate::server::state::ServerState;
 /// A page is held in memory, so it ends early once it has this many bytes.
 const PAGE_BYTES_MAX: usize = 8 << 20;
 
-type Read = fn(&RequestHead, &Reader, &mut Transaction) -> Result<Response>;
+const WRONG_BOUND: &str = r#"the index has values of another type than `start` or `end`, so the range matches too much or too little: text has quotes, as in "7", and a number has none. start=false excludes records without the field"#;
+const WRONG_VALUE: &str = r#"the index has values of another type than this query, so nothing can match: text has quotes, as in "7", and a number has none"#;
+
+/// The response to a query.
+pub(crate) struct Found {
+    response: Response,
+    /// True if no record has matched.
+    is_empty: bool,
+}
+
+type Read = fn(&RequestHead, &Reader, &mut Transaction) -> Result<Found>;
 
 /// Takes a view, checks the caller's permissions in it, and reads.
 pub(crate) async fn run(server: &ServerState, head: &RequestHead, read: Read) -> Outcome {
@@ -38,11 +49,16 @@ pub(crate) async fn run(server: &ServerState, head: &RequestHead, read: Read) ->
         }
     };
     let revision = txn.read_revision();
+    let mut warning = None;
     let result = async {
         let grant = grant(&mut txn, &head.credential()?)?;
         let reader = Reader::open(&mut txn, &grant, name.as_str())?;
         let _permit = server.admission.admit_list(txn.bucket()).await?;
-        let mut response = tokio::task::block_in_place(|| read(head, &reader, &mut txn))?;
+        let Found { mut response, .. } = tokio::task::block_in_place(|| {
+            let found = read(head, &reader, &mut txn);
+            warning = find_wrong_type(head, &reader, &mut txn, &found);
+            found
+        })?;
         response::set_revision(response.headers_mut(), revision);
         Ok(response)
     };
@@ -51,7 +67,31 @@ pub(crate) async fn run(server: &ServerState, head: &RequestHead, read: Read) ->
         Error::ScriptLimit { max, .. } => Error::Oversized(format!("a query is limited to {max}")),
         error => error,
     });
-    with_age(server, head, outcome.map_err(|error| Failure::at(revision, error)), age)
+    let outcome =
+        with_age(server, head, outcome.map_err(|error| Failure::at(revision, error)), age);
+    let Some(warning) = warning else { return outcome };
+    let mut response = outcome.unwrap_or_else(|failure| error_response(head, &failure));
+    response.headers_mut().insert(paths::WARNING, HeaderValue::from_static(warning));
+    Ok(response)
+}
+
+/// Makes the checks of `kvdb.index` in scripts. A check that fails gives no warning, because it must not change the result.
+fn find_wrong_type(
+    head: &RequestHead,
+    reader: &Reader,
+    txn: &mut Transaction,
+    found: &Result<Found>,
+) -> Option<&'static str> {
+    let is_empty = match found {
+        Ok(found) => found.is_empty,
+        Err(Error::NotFound { what: Missing::Key, .. }) => true,
+        Err(_) => return None,
+    };
+    let query = query(head).ok()?;
+    if reader.has_wrong_bound(txn, &query).ok()? {
+        return Some(WRONG_BOUND);
+    }
+    (is_empty && reader.has_wrong_value(txn, &query.values).ok()?).then_some(WRONG_VALUE)
 }
 
 fn query(head: &RequestHead) -> Result<Query<'_>> {
@@ -81,7 +121,7 @@ fn header(text: String) -> Result<HeaderValue> {
     HeaderValue::try_from(text).map_err(|error| Error::Internal(format!("a header: {error}")))
 }
 
-pub(crate) fn list(head: &RequestHead, reader: &Reader, txn: &mut Transaction) -> Result<Response> {
+pub(crate) fn list(head: &RequestHead, reader: &Reader, txn: &mut Transaction) -> Result<Found> {
     let (format, limit) = (Format::of(head)?, head.query.count("limit", INDEX_LIMIT_DEFAULT)?);
     let paging = Paging {
         cursor: head.query.get("cursor").cloned().unwrap_or_default(),
@@ -107,10 +147,10 @@ pub(crate) fn list(head: &RequestHead, reader: &Reader, txn: &mut Transaction) -
             response.headers_mut().insert(TRUNCATED, HeaderValue::from_static("true"));
         }
     }
-    Ok(response)
+    Ok(Found { response, is_empty: written == 0 })
 }
 
-pub(crate) fn get(head: &RequestHead, reader: &Reader, txn: &mut Transaction) -> Result<Response> {
+pub(crate) fn get(head: &RequestHead, reader: &Reader, txn: &mut Transaction) -> Result<Found> {
     let key = reader
         .get(txn, query(head)?.values)?
         .ok_or_else(|| Error::not_found(Missing::Key, "no record matches"))?;
@@ -118,23 +158,21 @@ pub(crate) fn get(head: &RequestHead, reader: &Reader, txn: &mut Transaction) ->
     let mut response = respond(StatusCode::OK, JSON, record.value);
     response.headers_mut().insert(ETAG, response::etag(record.version)?);
     response.headers_mut().insert(paths::KEY, header(paths::encode(&key))?);
-    Ok(response)
+    Ok(Found { response, is_empty: false })
 }
 
-pub(crate) fn count(
-    head: &RequestHead,
-    reader: &Reader,
-    txn: &mut Transaction,
-) -> Result<Response> {
-    response::json(&reader.count(txn, &query(head)?)?)
+pub(crate) fn count(head: &RequestHead, reader: &Reader, txn: &mut Transaction) -> Result<Found> {
+    let count = reader.count(txn, &query(head)?)?;
+    Ok(Found { response: response::json(&count)?, is_empty: count == 0 })
 }
 
-pub(crate) fn rank(head: &RequestHead, reader: &Reader, txn: &mut Transaction) -> Result<Response> {
+pub(crate) fn rank(head: &RequestHead, reader: &Reader, txn: &mut Transaction) -> Result<Found> {
     let key =
         head.query.get("of").ok_or_else(|| Error::invalid("name the key to rank with `of`"))?;
     let rank =
         reader.rank(txn, &Key::parse(key.clone())?, &Query { partial: false, ..query(head)? })?;
     let name =
         || format!("{} is not among the matches", String::from_utf8_lossy(key).escape_debug());
-    response::json(&rank.ok_or_else(|| Error::not_found(Missing::Key, name()))?)
+    let rank = rank.ok_or_else(|| Error::not_found(Missing::Key, name()))?;
+    Ok(Found { response: response::json(&rank)?, is_empty: false })
 }

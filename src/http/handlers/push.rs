@@ -9,13 +9,15 @@ use http::header::{ETAG, IF_MATCH, IF_NONE_MATCH};
 use http::{HeaderValue, StatusCode};
 use kvdb_core::api::app::{AppPush, MESSAGE_BYTES_MAX, PushedFile, PushedScript};
 use kvdb_core::error::{Error, Missing, Result};
+use kvdb_core::kv::app::lists::check_lists;
 use kvdb_core::kv::file::{BINARY, guess_type};
 use kvdb_core::kv::limits::FILE_BYTES_MAX;
 use kvdb_core::kv::push::{self, Content, Push};
 use kvdb_core::kv::record::is_media_type;
-use kvdb_core::kv::{File, FilePath, Operation, ScriptName, push_history};
+use kvdb_core::kv::{File, FilePath, Operation, ScriptName, WARNING, push_history};
 use kvdb_core::mutant::{self, Mutant};
 use kvdb_engine::script;
+use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
 use super::owner::{check_owner, read_as_owner};
@@ -26,6 +28,9 @@ use crate::request::text::without_bom;
 use crate::response::etag::parse_version;
 use crate::response::{self, Outcome, from_result, respond};
 use crate::server::state::ServerState;
+
+/// Maximum warnings in the headers of a response.
+const WARNINGS_MAX: usize = 8;
 
 /// The content of a file, and its media type.
 type TypedContent = (Content<Bytes>, Option<String>);
@@ -41,7 +46,8 @@ pub(crate) async fn push(
     check_owner(server, head).await?;
     let body = body.read().await?;
     let (text, cluster) = (body.clone(), server.node.group().cluster_id().to_owned());
-    let push = with_compiler(head, move || parse(&text, replaces, cluster)).await?;
+    let check_and_parse = move || Ok((check_config(&text)?, parse(&text, replaces, cluster)?));
+    let (warnings, push) = with_compiler(head, check_and_parse).await?;
     if mutant::is(Mutant::PushInTwoEntries)
         && let Some((name, Content { data: Some(source), .. })) = push.scripts.last_key_value()
     {
@@ -49,7 +55,21 @@ pub(crate) async fn push(
         let upload = Operation::PutScript { name, source, mode, condition: Default::default() };
         server.execute(head, &body, upload).await?;
     }
-    from_result(server.execute(head, &body, Operation::Push(Box::new(push))).await)
+    let mut answer = server.execute(head, &body, Operation::Push(Box::new(push))).await?;
+    answer
+        .headers
+        .extend(warnings.into_iter().take(WARNINGS_MAX).map(|text| (WARNING.to_owned(), text)));
+    from_result(Ok(answer))
+}
+
+/// Checks the form of the settings. [`parse`] reports a body that is no push.
+fn check_config(body: &[u8]) -> Result<Vec<String>> {
+    #[derive(Default, Deserialize)]
+    struct Sent {
+        config: serde_json::Value,
+    }
+    let sent: Sent = serde_json::from_slice(without_bom(body)).unwrap_or_default();
+    check_lists(&sent.config).map_err(|error| Error::invalid(format!("app.toml: {error}")))
 }
 
 /// The version that the app must have; 0 if there must be none.

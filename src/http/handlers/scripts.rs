@@ -7,6 +7,7 @@ use bytes::Bytes;
 use http::{HeaderValue, Method};
 use kvdb_core::api::{ScriptFailure, ScriptInfo, ScriptMetrics, time};
 use kvdb_core::error::{Error, Missing, Result};
+use kvdb_core::kv::app::Callers;
 use kvdb_core::kv::{
     Operation, Script, ScriptMode, ScriptName, Transaction, WARNING, script_versions,
 };
@@ -135,8 +136,16 @@ pub(crate) async fn read_source(server: &ServerState, head: &RequestHead) -> Out
 pub(crate) async fn list(server: &ServerState, head: &RequestHead) -> Outcome {
     let format = Format::of(head)?;
     read_as_owner(server, head, |txn| {
-        let infos: Vec<_> =
-            txn.scripts()?.iter().map(|(name, script)| describe(name, script)).collect();
+        let mut infos = Vec::new();
+        for (name, script) in txn.scripts()? {
+            let info = describe(&name, &script);
+            let (callers, tokens) = match Callers::of(txn, &ScriptName::parse(&info.name)?)? {
+                Callers::Anyone => ("anyone", None),
+                Callers::Owner => ("owner", None),
+                Callers::Tokens(names) => ("tokens", Some(Vec::from_iter(names))),
+            };
+            infos.push(ScriptInfo { callers: Some(callers.to_owned()), tokens, ..info });
+        }
         format_list(&infos, format)
     })
     .await
@@ -150,6 +159,8 @@ fn describe(name: &Bytes, script: &Script) -> ScriptInfo {
         sha256: hex::encode(script.sha256),
         readonly: script.mode.readonly,
         run_as: if script.mode.as_owner { "owner" } else { "caller" }.to_owned(),
+        callers: None,
+        tokens: None,
     }
 }
 
@@ -157,7 +168,8 @@ fn format_list(infos: &[ScriptInfo], format: Format) -> Result<Response> {
     format_rows(infos, format, |info| {
         let modes = [(info.readonly, " readonly"), (info.run_as == "owner", " run_as=owner")];
         let modes: String = modes.iter().filter(|(on, _)| *on).map(|(_, word)| *word).collect();
-        format!("{} version={} bytes={}{modes}", info.name, info.version, info.bytes)
+        let callers = info.restricted_to().map(|own| format!(" callers={own}")).unwrap_or_default();
+        format!("{} version={} bytes={}{modes}{callers}", info.name, info.version, info.bytes)
     })
 }
 

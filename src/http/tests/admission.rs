@@ -69,7 +69,7 @@ async fn large_answers_are_counted_until_they_are_sent() {
     for (line, body) in [
         ("GET /b/scripts/s?key=s", ""),
         ("GET /b/scripts/r?key=s", ""),
-        ("POST /b/scripts/?dry_run&key=s", "kvdb.print(string.rep('\\1', 200000))"),
+        ("POST /b/scripts/?dry_run&key=s", "kvdb.print(string.rep('\\1', 100000))"),
     ] {
         assert!(!is_full(&edge), "{line}");
         let response = edge.respond(line, &[], body).await;

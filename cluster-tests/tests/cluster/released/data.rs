@@ -259,6 +259,14 @@ fn without_last_used(answer: &str) -> String {
     replace_numbers(&replace_numbers(answer, r#","last_used":"#, ""), r#","queue_lag":"#, "")
 }
 
+/// Removes `callers` and `tokens` from a list of scripts. They come just before `readonly`.
+fn without_callers(answer: &str) -> String {
+    let mut parts = answer.split(r#""callers":"#);
+    let first = parts.next();
+    let rest = parts.map(|part| &part[part.find(r#""readonly":"#).unwrap()..]);
+    first.into_iter().chain(rest).collect()
+}
+
 /// Replaces each occurrence of a label, together with the number that follows it.
 fn replace_numbers(text: &str, label: &str, replacement: &str) -> String {
     let mut parts = text.split(label);
@@ -298,6 +306,10 @@ async fn check_responses(cluster: &Cluster, id: u64, exchanges: &str) {
             if exchange.answer.ends_with(r#""lease_ended":true}"#) {
                 answer = answer.replace(r#","alone":false}"#, "}");
             }
+        }
+        // Likewise, the releases up to 0.8 do not list who may call a script.
+        if path.contains("/scripts/?") && !exchange.answer.contains("callers") {
+            answer = without_callers(&answer);
         }
         let mut headers = exchange.answer_headers.iter();
         let same = reply.status == exchange.status

@@ -5,6 +5,7 @@ pub mod cache_rules;
 pub mod file;
 pub mod headers;
 pub mod hosts;
+pub mod lists;
 pub(super) mod mask;
 pub mod push;
 pub mod push_history;

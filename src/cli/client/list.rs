@@ -1,0 +1,76 @@
+//! Reads a list of keys while it arrives.
+
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use http::{HeaderMap, Method};
+use kvdb_client::internal::transport::text;
+use kvdb_client::{ClientError, Result};
+use kvdb_core::api::paths;
+use tokio::time::timeout;
+
+use super::{Chunks, Client, ListOptions};
+
+/// A node that sends nothing for this long counts as gone, as in any other call.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+
+/// The response to a request for a list in a format with lines. Dropping it ends the request.
+pub struct ListStream {
+    /// The revision of all its entries.
+    pub revision: Option<u64>,
+    /// True if its limit has cut the list.
+    pub has_more: bool,
+    url: String,
+    chunks: Chunks,
+    /// The beginning of the next line.
+    partial: BytesMut,
+}
+
+impl Client {
+    /// Begins to list keys.
+    pub async fn open_list(&self, bucket: &str, options: &ListOptions) -> Result<ListStream> {
+        let path = format!("{}?{}", paths::keys(bucket), options.query());
+        let opened = timeout(SILENCE_MAX, self.transport.open(self.request(Method::GET, &path)));
+        let response = opened.await.map_err(|_| silent(self.transport.url()))??;
+        Ok(ListStream {
+            revision: revision(response.headers()),
+            has_more: response.headers().contains_key(paths::CURSOR),
+            url: response.url().origin().ascii_serialization(),
+            chunks: Chunks(response),
+            partial: BytesMut::new(),
+        })
+    }
+}
+
+impl ListStream {
+    /// Returns one or more whole lines; `None` at the end.
+    pub async fn next_lines(&mut self) -> Result<Option<Bytes>> {
+        loop {
+            let chunk = timeout(SILENCE_MAX, self.chunks.next()).await;
+            let Some(chunk) = chunk.map_err(|_| silent(self.url.clone()))?? else {
+                return match self.partial.is_empty() {
+                    true => Ok(None),
+                    false => Err(unreachable(self.url.clone(), "the list broke off")),
+                };
+            };
+            let before = self.partial.len();
+            self.partial.extend_from_slice(&chunk);
+            if let Some(end) = memchr::memrchr(b'\n', &chunk) {
+                return Ok(Some(self.partial.split_to(before + end + 1).freeze()));
+            }
+        }
+    }
+}
+
+/// The revision that a read has seen.
+pub(super) fn revision(headers: &HeaderMap) -> Option<u64> {
+    text(headers, paths::REVISION)?.parse().ok()
+}
+
+fn silent(url: String) -> ClientError {
+    unreachable(url, "the node has stopped responding")
+}
+
+fn unreachable(url: String, cause: &str) -> ClientError {
+    ClientError::Unreachable { url, cause: cause.to_owned(), tls: None, from_proxy: false }
+}
