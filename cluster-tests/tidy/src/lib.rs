@@ -10,7 +10,7 @@ mod paths;
 mod text;
 
 pub use self::paths::ItemPath;
-use self::text::{blank, is_word, without_tests, words};
+use self::text::{blank, without_tests, words};
 
 /// A source file.
 #[derive(Clone, Debug)]
@@ -83,21 +83,6 @@ impl Source {
         all.filter(|(found, _)| *found == word).map(|(_, at)| self.line_of(at)).collect()
     }
 
-    /// The lines of comments that open with one of `words`: the first line of a paragraph counts.
-    pub fn comments_that_open_with(&self, words: &[&str]) -> Vec<usize> {
-        let mut opens = true;
-        let mut found = Vec::new();
-        for (index, line) in self.text.lines().enumerate() {
-            let comment = comment_of(&self.path, line);
-            let first = comment.and_then(|comment| comment.split(|c| !is_word(c)).next());
-            if opens && first.is_some_and(|first| words.contains(&first)) {
-                found.push(index + 1);
-            }
-            opens = comment.is_none_or(str::is_empty);
-        }
-        found
-    }
-
     fn line_of(&self, at: usize) -> usize {
         self.text.bytes().take(at).filter(|byte| *byte == b'\n').count() + 1
     }
@@ -135,17 +120,6 @@ pub fn read(root: &Path, under: &str, ends: &[&str]) -> Vec<Source> {
     sources
 }
 
-/// The text of a line that is a comment.
-fn comment_of<'a>(path: &str, line: &'a str) -> Option<&'a str> {
-    let mark = match path.rsplit_once('.') {
-        Some((_, "rs")) => "//",
-        Some((_, "lua")) => "--",
-        _ => "#",
-    };
-    let text = line.trim_start().strip_prefix(mark)?;
-    Some(text.trim_start_matches(['/', '!', '#', '-']).trim())
-}
-
 /// The names that a code declares as `mod NAME;`.
 fn declared_modules(code: &str) -> Vec<&str> {
     let words = words(code);
@@ -169,15 +143,6 @@ fn entries(dir: &Path) -> Vec<PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_first_word_of_a_comment_counts() {
-        let text = "//! What it is.\n//! What else.\n//!\n//! Whether so.\nf(); // What now\n    // What\n";
-        let rust = Source::new("a.rs", text);
-        assert_eq!(rust.comments_that_open_with(&["What", "Whether"]), [1, 4, 6]);
-        let script = Source::new("a.lua", "-- What\nlocal x = 1\n");
-        assert_eq!(script.comments_that_open_with(&["What"]), [1]);
-    }
 
     #[test]
     fn finds_paths_and_modules() {

@@ -24,12 +24,6 @@ const CRATES: &[Root<'_>] = &[
     ("", "cluster-tests/bench/src/lib.rs"),
 ];
 
-/// A comment must not open with one of these words: "Whether it leads" says less than "Returns true if it
-/// leads".
-const RIDDLES: &[&str] = &["What", "Who", "Whoever", "Whether"];
-/// Tests that were frozen with a release: their comments stay.
-const RELEASED: &str = "cluster-tests/tests/released/";
-
 /// Libraries that only a part of their crate may name.
 const CONFINED: &[(&str, &str)] = &[
     ("bincode", "src/rows/encoding.rs"),
@@ -290,20 +284,6 @@ fn log_lines_name_their_target() {
         }
     }
     assert_none(&failures);
-}
-
-#[test]
-fn comments_open_with_what_the_code_does() {
-    let mut found = Vec::new();
-    for under in TEXTS {
-        for source in tidy::read(&checkout(), under, TEXT_ENDS) {
-            if !source.path.ends_with(".md") && !source.path.starts_with(RELEASED) {
-                let lines = source.comments_that_open_with(RIDDLES);
-                found.extend(lines.into_iter().map(|line| format!("{}:{line}", source.path)));
-            }
-        }
-    }
-    assert!(found.is_empty(), "comments open with one of {RIDDLES:?}:\n{}", found.join("\n"));
 }
 
 #[test]

@@ -1,4 +1,3 @@
-import shutil
 from contextlib import ExitStack
 
 import pytest
@@ -6,7 +5,7 @@ import pytest
 pytest.register_assert_rewrite("runners", "servers", "table")
 
 from runners import RUNNERS, Installation, start_runner  # noqa: E402
-from servers import HOST, PORTS, Certificates, Cluster, Server, kvdb  # noqa: E402
+from servers import HOST, Certificates, Cluster, Server  # noqa: E402
 
 OPTIONS = {
     "default": (3,),
@@ -43,10 +42,8 @@ def single_nodes(stack, certificates, tmp_path_factory):
     directory = tmp_path_factory.mktemp("single")
     nodes = {"http": Server(directory / "http"), "https": Server(directory / "https", certificates)}
     for node in nodes.values():
-        stack.callback(shutil.rmtree, node.directory / "data", ignore_errors=True)
-        addresses = ("--listen", node.address, "--peer-listen", f"{HOST}:{next(PORTS)}")
         tls = ("--tls-cert", certificates.cert, "--tls-key", certificates.key) if node.ca else ()
-        node.start(stack, kvdb(), "start", "--data", "data", *addresses, *tls)
+        node.start_single_node(stack, *tls)
     for node in nodes.values():
         node.wait_until_ready()
     return nodes

@@ -1,7 +1,7 @@
 """A node with a private CA that requires client certificates. Browsers have their own settings for both."""
 
 import pytest
-from servers import HOST, PORTS, Server, kvdb, output, run, tool, wait_for
+from servers import Server, kvdb, output, run, tool, wait_for
 
 pytestmark = pytest.mark.parametrize("name", ["node", "sync", "async"])
 
@@ -19,11 +19,8 @@ def tls(certificates, tmp_path_factory):
 def node(stack, certificates, tls, tmp_path_factory):
     files, client_ca = tls
     node = Server(tmp_path_factory.mktemp("tls") / "node", certificates)
-    node.start(
-        stack,
-        *(kvdb(), "start", "--data", "data", "--listen", node.address, "--peer-listen", f"{HOST}:{next(PORTS)}"),
-        *("--tls-cert", certificates.cert, "--tls-key", certificates.key, "--tls-client-ca", client_ca),
-    )
+    options = ("--tls-cert", certificates.cert, "--tls-key", certificates.key, "--tls-client-ca", client_ca)
+    node.start_single_node(stack, *options)
     curl = (tool("curl"), "--fail", "--cacert", files["ca"], "--cert", files["cert"], "--key", files["key"])
     wait_for(f"readiness, see {node.log}", lambda: run(*curl, f"{node.url}/readyz").returncode == 0)
     return node

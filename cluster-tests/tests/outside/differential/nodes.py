@@ -3,7 +3,6 @@
 import base64
 import gzip
 import json
-import shutil
 import socket
 from dataclasses import dataclass
 from http.client import HTTPResponse
@@ -11,7 +10,7 @@ from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 from urllib.parse import quote
 
-from servers import DEADLINE, HOST, PORTS, Server, wait_for
+from servers import DEADLINE, HOST, Server, wait_for
 
 APP_HOST = "app.localhost"
 # The bucket's secret key, which is also the admin key.
@@ -70,10 +69,8 @@ class Node(Server):
     def __init__(self, stack, directory, binary):
         super().__init__(directory)
         self.etag, self.connection = "", None
-        stack.callback(shutil.rmtree, directory / "data", ignore_errors=True)
         stack.callback(self.disconnect)
-        addresses = ("--listen", self.address, "--peer-listen", f"{HOST}:{next(PORTS)}", "--outbound-allow", HOST)
-        self.start(stack, binary, "start", "--data", "data", "--admin-key", "S", *addresses)
+        self.start_single_node(stack, "--admin-key", "S", "--outbound-allow", HOST, binary=binary)
         self.wait_until_ready()
         self.manage("POST", "/", {"id": "app", "secret_key": "S", "signing_key": "signer"})
         self.manage("PUT", f"{API}/secrets/KEY", 123456789)

@@ -1,13 +1,12 @@
 """A node's memory must follow its load, not the number of its host's cores."""
 
 import re
-import shutil
 import time
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import httpx
-from servers import HOST, PORTS, Server, kvdb, output, tool
+from servers import Server, output, tool
 
 CORES = 64
 BUCKETS = ["one", "two", "three"]
@@ -44,9 +43,7 @@ def start(stack: ExitStack, directory: Path) -> Server:
     library, node = directory / "cores.so", Server(directory / "node")
     compiler = (tool("cc"), f"-B{Path(tool('ld')).parent}", "-shared", "-fPIC", f"-DCORES={CORES}")
     output(*compiler, "-o", library, "-xc", "-", stdin=FAKE_CORES.encode())
-    stack.callback(shutil.rmtree, node.directory / "data", ignore_errors=True)
-    addresses = ("--listen", node.address, "--peer-listen", f"{HOST}:{next(PORTS)}")
-    node.start(stack, kvdb(), "start", "--data", "data", *addresses, env={"LD_PRELOAD": str(library)})
+    node.start_single_node(stack, env={"LD_PRELOAD": str(library)})
     node.wait_until_ready()
     return node
 

@@ -130,6 +130,12 @@ class Server:
             streams = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log}
             self.process = stack.enter_context(child(*command, env=env, cwd=self.directory, **streams))
 
+    def start_single_node(self, stack, *options, binary=None, env=None):
+        """Starts a cluster of one node. A failed run keeps only its log."""
+        stack.callback(shutil.rmtree, self.directory / "data", ignore_errors=True)
+        addresses = ("--listen", self.address, "--peer-listen", f"{HOST}:{next(PORTS)}")
+        self.start(stack, binary or kvdb(), "start", "--data", "data", *addresses, *options, env=env)
+
     def client(self, source=HOST, http2=False):
         """Returns a client that connects from `source`, and neither retries nor follows redirects."""
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)

@@ -3,12 +3,11 @@
 import base64
 import itertools
 import queue
-import shutil
 from contextlib import ExitStack
 from http.server import BaseHTTPRequestHandler
 
 import pytest
-from servers import DEADLINE, HOST, PORTS, Server, kvdb, mock, wait_for
+from servers import DEADLINE, HOST, Server, mock, wait_for
 from standardwebhooks import Webhook, WebhookVerificationError
 
 # In base64, their lengths need no, one and two characters of padding, and they contain both + and /.
@@ -26,12 +25,7 @@ def idle_watches():
 def node(tmp_path_factory):
     node = Server(tmp_path_factory.mktemp("webhooks") / "node")
     with ExitStack() as stack:
-        stack.callback(shutil.rmtree, node.directory / "data", ignore_errors=True)
-        node.start(
-            stack,
-            *(kvdb(), "start", "--data", node.directory / "data", "--listen", node.address),
-            *("--peer-listen", f"{HOST}:{next(PORTS)}", "--outbound-allow", HOST),
-        )
+        node.start_single_node(stack, "--outbound-allow", HOST)
         node.wait_until_ready()
         yield node
 
