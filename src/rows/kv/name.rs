@@ -34,6 +34,7 @@ impl BucketName {
     }
 
     /// The name as text.
+    #[inline]
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -66,6 +67,7 @@ impl Key {
     }
 
     /// The key's bytes.
+    #[inline]
     pub fn bytes(&self) -> &Bytes {
         &self.0
     }
@@ -101,6 +103,7 @@ impl ScriptName {
     }
 
     /// The name as text.
+    #[inline]
     pub fn as_str(&self) -> &str {
         &self.0
     }

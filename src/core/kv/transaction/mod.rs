@@ -342,7 +342,7 @@ impl Transaction {
         }
     }
 
-    /// Does the same without any derived rows.
+    /// Sets or deletes one row, without the rows that are derived from it.
     pub(super) fn write_row(
         &mut self,
         row: Row,

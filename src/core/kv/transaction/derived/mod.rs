@@ -28,7 +28,7 @@ use crate::kv::size::Size;
 pub struct Features {
     /// The catalog of indexes and triggers, after it was first read. Most buckets have none.
     catalog: Option<Option<Arc<Catalog>>>,
-    /// The number of triggers that have had their turn.
+    /// The number of triggers that have run, or were skipped because they had no changes.
     triggers_passed: usize,
     /// Set once the call uses a lock, a queue or a rate limit.
     pub coordinated: Option<Box<Coordinated>>,
@@ -39,7 +39,7 @@ pub struct Features {
 }
 
 impl Features {
-    /// Forgets what follows from the transaction's writes. The notes of a failed call stay.
+    /// Forgets what follows from the transaction's writes. `coordinated` stays, because a failed call counts against the jobs that it has taken.
     pub(super) fn discard_writes(&mut self) {
         self.catalog = None;
         self.triggers_passed = 0;
@@ -68,6 +68,7 @@ impl Transaction {
         }
         index::maintain(self, &row.name, old, value.as_ref())?;
         self.key_writes += 1;
+        // Add further derived rows here: the function has two ends.
         if let (Some(notes), Some(old)) = (&mut self.features.coordinated, old)
             && self.writes.contains_key(&row)
         {
@@ -81,7 +82,7 @@ impl Transaction {
     }
 }
 
-/// Returns true for the counts of work queues. A call that reached the limit on rows before they existed must still pass.
+/// Returns true for the counts of work queues. They are exempt so that they do not lower the number of keys that a call may write.
 #[inline]
 pub(super) fn is_exempt_from_row_limit(row: &Row) -> bool {
     queue_counts::is_count(row)
