@@ -39,7 +39,7 @@ Examples:
     /// Run a source without uploading it, keep nothing, and tell what it would change.
     #[command(after_help = dry_run::EXAMPLES)]
     Try(Try),
-    /// List scripts with version and size.
+    /// List scripts with version and size, and with their callers unless anyone may call them.
     #[command(after_help = "Examples:\n  kvdb script list shop")]
     List {
         /// Name of the bucket.

@@ -1,6 +1,7 @@
 //! `kvdb list` and `kvdb index query` show one revision, or warn.
 
-use std::io::Read;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
@@ -105,4 +106,28 @@ async fn a_list_continues_at_another_node_if_its_own_is_killed_heavy() {
     let (keys, sum, warnings) = finish(list);
     assert!(keys == all_keys(), "{} keys", keys.len());
     assert_eq!((sum, warnings.matches(WARNING).count()), (300_000, 1), "{warnings}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_list_waits_until_one_of_its_buckets_places_is_free_heavy() {
+    let shop = Shop::start("list-places", 1).await;
+    shop.fill(10_000).await;
+    let address = shop.cluster.url(1).trim_start_matches("http://");
+    let hold_place = |_| {
+        let mut socket = TcpStream::connect(address).unwrap();
+        write!(socket, "GET /shop/?values=true&key={KEY} HTTP/1.1\r\nHost: {address}\r\n\r\n")
+            .unwrap();
+        socket.read_exact(&mut [0]).unwrap();
+        socket
+    };
+    let holders = Vec::from_iter((0..8).map(hold_place));
+    let list =
+        shop.kvdb("list shop acct:").stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let is_rejected = async || {
+        let count = shop.cluster.metric(1, r#"kvdb_http_exhausted_total{resource="lists"}"#).await;
+        holds(count > Some(0), || format!("{count:?}"))
+    };
+    wait::until("a rejection", Duration::from_secs(30), is_rejected).await;
+    drop(holders);
+    assert_eq!(finish((list, Vec::new())), (all_keys(), 0, String::new()));
 }

@@ -165,7 +165,7 @@ impl Transport {
     }
 
     /// Returns once the node that streams from this URL is silent while another one serves.
-    pub(crate) async fn until_silent(&self, url: &str) {
+    pub async fn until_silent(&self, url: &str) {
         let (own, others): (Vec<_>, Vec<_>) =
             self.urls.iter().cloned().partition(|base| url.starts_with(&format!("{base}/")));
         match own.first().filter(|_| !others.is_empty()) {

@@ -187,6 +187,11 @@ fn a_key_without_its_final_colon_warns_in_each_place_that_takes_a_prefix() {
         "local key = kvdb.key('a', 'b') kvdb.get(key) kvdb.list(key .. ':')",
         "local key = kvdb.key('a', 'b') key = key .. ':' kvdb.list(key)",
         "local key = kvdb.key('a', 'b') key ..= ':' kvdb.list(key)",
+        "local id = kvdb.input({id = 'integer'}).id kvdb.list(kvdb.key('order', id))",
+        "local input = kvdb.input({id = {'integer', min = 1}}) kvdb.list(kvdb.key('order', input.id))",
+        "local id = tonumber('7') kvdb.list(kvdb.key('order', id))",
+        "for day = 1, 7 do kvdb.list(kvdb.key('log', day)) end",
+        "local END = '' kvdb.list(kvdb.key('a', 'b', END))",
         "kvdb.list('a:', {start = kvdb.key('a', 'b')})",
         "kvdb.respond(200, {prefix = kvdb.key('a', 'b')})",
     ] {

@@ -20,16 +20,18 @@ pub(super) fn open_prefixes(tokens: &[Located<'_>], calls: &[Call]) -> Vec<Findi
         let is_prefix = is_prefix(tokens, calls, start, call.close)
             || uses_of_variable(tokens, start, call.close)
                 .any(|at| is_prefix(tokens, calls, at, at));
-        (is_prefix && !may_be_closed(tokens.get(call.open..call.close)?)).then_some(Finding {
-            span: *offset..tokens.get(call.close)?.0 + 1,
-            message: OPEN_PREFIX.to_owned(),
-        })
+        (is_prefix && !may_be_closed(tokens, tokens.get(call.open..call.close)?)).then_some(
+            Finding {
+                span: *offset..tokens.get(call.close)?.0 + 1,
+                message: OPEN_PREFIX.to_owned(),
+            },
+        )
     };
     calls.iter().filter_map(finding).collect()
 }
 
 /// Returns true if the arguments end with `""`, with a number, which has a fixed width, or with parts that the source does not show.
-fn may_be_closed(arguments: &[Located<'_>]) -> bool {
+fn may_be_closed(tokens: &[Located<'_>], arguments: &[Located<'_>]) -> bool {
     match arguments {
         [.., (_, Text("") | Sign("." | ".."))] => true,
         [.., (_, Sign("(" | ",")), (_, Word(last))]
@@ -37,8 +39,29 @@ fn may_be_closed(arguments: &[Located<'_>]) -> bool {
         {
             true
         }
+        [.., (_, Word(name))] if is_number_or_empty(tokens, name) => true,
+        [.., (_, Word("tonumber")), (_, Sign("(")), _, (_, Sign(")"))] => true,
         _ => arguments.iter().any(|(_, token)| *token == Word("unpack")),
     }
+}
+
+/// Returns true if the source gives a variable or a parameter of this name a number, the type `integer`, or `""`.
+fn is_number_or_empty(tokens: &[Located<'_>], name: &str) -> bool {
+    (0..tokens.len()).any(|at| match tokens.split_at(at).1 {
+        [(_, Word(own)), (_, Sign("=")), value @ ..] if *own == name => match value {
+            [(_, Text(kind)), ..] | [(_, Sign("{")), (_, Text(kind)), ..]
+                if kind.starts_with("integer") =>
+            {
+                true
+            }
+            [(_, Text("")), after @ ..] => is_whole(after),
+            [(_, Word(first)), ..] => {
+                *first == "tonumber" || first.starts_with(|c: char| c.is_ascii_digit())
+            }
+            _ => false,
+        },
+        _ => false,
+    })
 }
 
 /// Returns true if no operator follows a value.

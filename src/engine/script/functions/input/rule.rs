@@ -212,14 +212,18 @@ impl<'r> Rule<'r> {
     }
 
     /// Makes one list of the values of a repeated field, such as `<select multiple>`, unless they are JSON.
+    #[inline]
     pub(super) fn gather(&self, name: &str, values: &mut SmallVec<[Given; 1]>) -> mlua::Result<()> {
+        if self.kind == Type::List { self.gather_list(name, values) } else { Ok(()) }
+    }
+
+    fn gather_list(&self, name: &str, values: &mut SmallVec<[Given; 1]>) -> mlua::Result<()> {
         let texts = values.iter().filter_map(|given| match given {
-            Given::Text(text) if self.kind == Type::List && !text.is_empty() => Some(text),
+            Given::Text(text) if !text.is_empty() => Some(text),
             _ => None,
         });
         // JavaScript sends these for a missing value or an array. With `of`, a comma may belong to the only item.
         if let [Given::Text(text)] = &values[..]
-            && self.kind == Type::List
             && (self.of.is_none() && text.contains(&b',')
                 || matches!(text.trim_ascii(), b"" | b"null" | b"undefined"))
         {
@@ -239,6 +243,7 @@ impl<'r> Rule<'r> {
     }
 
     /// Warns if the list that a form's fields make may have another number of items than their sender meant.
+    #[cold]
     fn warn_of_guess(&self, name: &str, values: &[Given]) -> mlua::Result<()> {
         let is_blank = |given: &Given| matches!(given, Given::Text(text) if text.is_empty());
         let text = match values {
