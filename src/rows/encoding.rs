@@ -201,7 +201,6 @@ impl<'d> Deserialize<'d> for SharedBytes {
 
 /// Copies bytes that will be cloned. `Bytes` allocates a reference count at its first clone; here short ones share one
 /// allocation with theirs.
-#[inline]
 pub fn shared_copy(bytes: &[u8]) -> Bytes {
     let mut inline = [0; 56];
     let Some(start) = inline.get_mut(..bytes.len()) else { return Bytes::copy_from_slice(bytes) };

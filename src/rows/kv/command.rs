@@ -42,7 +42,6 @@ pub struct Replaced {
 
 impl Replaced {
     /// Adds a row with its old value.
-    #[inline]
     pub fn add(&mut self, row: &Row, value: &[u8]) {
         self.counts.add(row, value.len());
         self.digest = self.digest.wrapping_add(row_digest(row, value));

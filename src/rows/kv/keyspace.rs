@@ -140,19 +140,16 @@ impl Row {
     }
 
     /// The row of a key.
-    #[inline]
     pub fn key(key: &Key) -> Self {
         Row { table: Table::Key, name: key.bytes().clone() }
     }
 
     /// The row of a script.
-    #[inline]
     pub fn script(name: &ScriptName) -> Self {
         Row { table: Table::Script, name: Bytes::copy_from_slice(name.as_str().as_bytes()) }
     }
 
     /// The row of the policy.
-    #[inline]
     pub fn policy() -> Self {
         Row { table: Table::Policy, name: Bytes::new() }
     }
@@ -246,7 +243,6 @@ impl Row {
     }
 
     /// The part of that key before the name.
-    #[inline]
     pub fn prefix(&self, bucket: BucketId) -> [u8; ROW_PREFIX_BYTES] {
         let [b0, b1, b2, b3, b4, b5, b6, b7] = bucket.0.to_be_bytes();
         [ROW, b0, b1, b2, b3, b4, b5, b6, b7, self.table as u8]
@@ -300,7 +296,6 @@ pub fn row_bucket(key: &[u8]) -> Option<BucketId> {
 }
 
 /// Returns true if a key is that of a row of this table, in any bucket.
-#[inline]
 pub fn is_in_table(key: &[u8], table: Table) -> bool {
     key.first() == Some(&ROW) && key.get(ROW_PREFIX_BYTES - 1) == Some(&(table as u8))
 }

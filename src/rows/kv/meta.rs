@@ -89,13 +89,11 @@ pub struct Counts {
 
 impl Counts {
     /// Adds a row whose value has this length.
-    #[inline]
     pub fn add(&mut self, row: &Row, value_bytes: usize) {
         self.count(row, value_bytes, u64::wrapping_add);
     }
 
     /// Subtracts a row whose value has this length.
-    #[inline]
     pub fn remove(&mut self, row: &Row, value_bytes: usize) {
         self.count(row, value_bytes, u64::wrapping_sub);
     }
@@ -144,13 +142,11 @@ impl Counts {
     }
 
     /// The sum of both.
-    #[inline]
     pub fn plus(self, other: Counts) -> Counts {
         self.combine(other, u64::wrapping_add)
     }
 
     /// The difference of both.
-    #[inline]
     pub fn minus(self, other: Counts) -> Counts {
         self.combine(other, u64::wrapping_sub)
     }

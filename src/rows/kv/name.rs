@@ -34,7 +34,6 @@ impl BucketName {
     }
 
     /// The name as text.
-    #[inline]
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -67,7 +66,6 @@ impl Key {
     }
 
     /// The key's bytes.
-    #[inline]
     pub fn bytes(&self) -> &Bytes {
         &self.0
     }
@@ -103,7 +101,6 @@ impl ScriptName {
     }
 
     /// The name as text.
-    #[inline]
     pub fn as_str(&self) -> &str {
         &self.0
     }

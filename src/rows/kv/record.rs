@@ -43,7 +43,6 @@ fn as_bytes<S: serde::Serializer>(bytes: &[u8], to: S) -> std::result::Result<S:
 
 impl Record {
     /// Encodes a record from borrowed parts.
-    #[inline]
     pub fn encode(
         version: u64,
         expires_at: Option<u64>,
@@ -59,7 +58,6 @@ impl Record {
     }
 
     /// The same for a row that the caller no longer needs.
-    #[inline]
     pub fn from_row(mut row: Bytes) -> Result<Self> {
         let BorrowedRecord { version, expires_at, content_type, value } =
             BorrowedRecord::decode(&row)?;
@@ -71,7 +69,6 @@ impl Record {
     }
 
     /// Decodes only the expiry time of a key's row.
-    #[inline]
     pub fn expires_at(row: &[u8]) -> Result<Option<u64>> {
         Ok(BorrowedRecord::decode(row)?.expires_at)
     }

@@ -111,7 +111,6 @@ pub fn each_bucket(
 }
 
 /// Reads a row of a bucket.
-#[inline]
 pub fn row(view: &(impl Get + ?Sized), bucket: BucketId, row: &Row) -> Result<Option<Bytes>> {
     get_joined(view, &row.prefix(bucket), &row.name)
 }
