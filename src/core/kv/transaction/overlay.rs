@@ -27,8 +27,10 @@ pub struct Overlay {
     revision: u64,
     /// The bucket's time after the newest command.
     now: u64,
-    /// The bucket's counts after the newest command.
-    counts: Counts,
+    /// The bucket's counts in the view.
+    view_counts: Counts,
+    /// The sum of the commands' changes of those counts.
+    delta: Counts,
     /// The number that the bucket had when it was created, if it has moved since.
     pub(super) first_number: Option<BucketId>,
     /// The last proposed command that changes the bucket's placement. The overlay does not have its effect.
@@ -69,8 +71,7 @@ impl Overlay {
         if self.commands.is_empty() {
             (self.revision, self.now) = (meta.revision, meta.now);
         }
-        let deltas = self.commands.iter().map(|command| command.delta);
-        self.counts = deltas.fold(meta.counts, Counts::plus);
+        self.view_counts = meta.counts;
     }
 
     fn clear(&mut self) {
@@ -78,8 +79,9 @@ impl Overlay {
     }
 
     fn pop_oldest(&mut self) {
-        let Some(Proposed { id, writes, .. }) = self.commands.pop_front() else { return };
+        let Some(Proposed { id, writes, delta }) = self.commands.pop_front() else { return };
         self.base = id;
+        self.delta = self.delta.minus(delta);
         writes.into_iter().for_each(|write| self.rows.remove(write.row, id));
     }
 
@@ -89,7 +91,7 @@ impl Overlay {
         self.caches.note_command(self.head(), id, &writes);
         self.revision += 1;
         self.now = self.now.max(now);
-        self.counts = self.counts.plus(delta);
+        self.delta = self.delta.plus(delta);
         for write in &mut writes {
             self.rows.insert(write.row.clone(), (id, write.value.take()));
         }
@@ -130,7 +132,7 @@ impl Overlay {
 
     /// The bucket's counts after the newest command.
     pub fn counts(&self) -> Counts {
-        self.counts
+        self.view_counts.plus(self.delta)
     }
 
     /// Returns true if no proposed command is ahead of the view.
