@@ -21,7 +21,7 @@ const POLL: Duration = Duration::from_millis(200);
 const READERS: &str = "an export, a backup, a scrub or a snapshot that still reads old values";
 const BASE: &str = "an unfinished base of the backup, which has old values: repair --backup-to, or use --ignore-backup";
 const BACKUP: &str = "the backup to copy the log: run `kvdb backup create` now, or repair --backup-to, or use --ignore-backup";
-const UNCLEANED: &str = "the leader has not cleaned a counted index, which needs release 0.9 or later there. All else is erased";
+const UNCLEANED: &str = "All else is erased. A leader needs release 0.9 or later for this";
 
 /// Other work that a compaction waits for.
 struct Pending {
@@ -102,8 +102,9 @@ impl Run {
         self.wait_for_copies(last, ignore_backup).await?;
         self.delete_old_files(segments, last, ignore_backup).await?;
         cleaned.map_err(|error| {
-            tracing::warn!(target: "kvdb::node::compaction", %error, "a counted index was not cleaned");
-            Error::Conflict(UNCLEANED.to_owned())
+            Error::Conflict(format!(
+                "the leader has not cleaned a counted index: {error}. {UNCLEANED}"
+            ))
         })
     }
 
