@@ -1,5 +1,7 @@
 //! Finds a result of `kvdb.key` that is used as a prefix without its final `:`. The prefix of `ann` then covers `anna` too.
 
+use std::collections::HashSet;
+
 use super::lint::Finding;
 use super::mistakes::is_ours;
 use super::parameters::LOOK_AHEAD;
@@ -11,16 +13,19 @@ const OPEN_PREFIX: &str = "as a prefix, this key also covers those whose last pa
 
 /// Returns the calls of `kvdb.key` whose results are used in that way: at once, or through a variable.
 pub(super) fn open_prefixes(tokens: &[Located<'_>], calls: &[Call]) -> Vec<Finding> {
+    let closing_names = numbers_and_empty_texts(tokens);
+    let issuing: Vec<_> =
+        calls.iter().filter(|call| is_call_of(tokens, call.open, &["access_token"])).collect();
     let finding = |call: &Call| {
         let start = call.open.checked_sub(3)?;
         let [(offset, Word("kvdb")), (_, Sign(".")), (_, Word("key")), ..] = tokens.get(start..)?
         else {
             return None;
         };
-        let is_prefix = is_prefix(tokens, calls, start, call.close)
+        let is_prefix = is_prefix(tokens, &issuing, start, call.close)
             || uses_of_variable(tokens, start, call.close)
-                .any(|at| is_prefix(tokens, calls, at, at));
-        (is_prefix && !may_be_closed(tokens, tokens.get(call.open..call.close)?)).then_some(
+                .any(|at| is_prefix(tokens, &issuing, at, at));
+        (is_prefix && !may_be_closed(&closing_names, tokens.get(call.open..call.close)?)).then_some(
             Finding {
                 span: *offset..tokens.get(call.close)?.0 + 1,
                 message: OPEN_PREFIX.to_owned(),
@@ -31,7 +36,7 @@ pub(super) fn open_prefixes(tokens: &[Located<'_>], calls: &[Call]) -> Vec<Findi
 }
 
 /// Returns true if the arguments end with `""`, with a number, which has a fixed width, or with parts that the source does not show.
-fn may_be_closed(tokens: &[Located<'_>], arguments: &[Located<'_>]) -> bool {
+fn may_be_closed(closing_names: &HashSet<&str>, arguments: &[Located<'_>]) -> bool {
     match arguments {
         [.., (_, Text("") | Sign("." | ".."))] => true,
         [.., (_, Sign("(" | ",")), (_, Word(last))]
@@ -39,29 +44,38 @@ fn may_be_closed(tokens: &[Located<'_>], arguments: &[Located<'_>]) -> bool {
         {
             true
         }
-        [.., (_, Word(name))] if is_number_or_empty(tokens, name) => true,
+        [.., (_, Word(name))] if closing_names.contains(name) => true,
         [.., (_, Word("tonumber")), (_, Sign("(")), _, (_, Sign(")"))] => true,
         _ => arguments.iter().any(|(_, token)| *token == Word("unpack")),
     }
 }
 
-/// Returns true if the source gives a variable or a parameter of this name a number, the type `integer`, or `""`.
-fn is_number_or_empty(tokens: &[Located<'_>], name: &str) -> bool {
-    (0..tokens.len()).any(|at| match tokens.split_at(at).1 {
-        [(_, Word(own)), (_, Sign("=")), value @ ..] if *own == name => match value {
-            [(_, Text(kind)), ..] | [(_, Sign("{")), (_, Text(kind)), ..]
-                if kind.starts_with("integer") =>
-            {
-                true
-            }
-            [(_, Text("")), after @ ..] => is_whole(after),
-            [(_, Word(first)), ..] => {
-                *first == "tonumber" || first.starts_with(|c: char| c.is_ascii_digit())
-            }
-            _ => false,
-        },
+/// Returns the variables and parameters to which the source gives a number, the type `integer`, or `""`.
+fn numbers_and_empty_texts<'s>(tokens: &[Located<'s>]) -> HashSet<&'s str> {
+    let name = |at| match tokens.split_at(at).1 {
+        [(_, Word(name)), (_, Sign("=")), value @ ..] if is_number_or_empty(value) => Some(*name),
+        _ => None,
+    };
+    (0..tokens.len()).filter_map(name).collect()
+}
+
+fn is_number_or_empty(value: &[Located<'_>]) -> bool {
+    match value {
+        [(_, Text(kind)), ..] | [(_, Sign("{")), (_, Text(kind)), ..]
+            if kind.starts_with("integer") =>
+        {
+            true
+        }
+        [(_, Text("")), after @ ..] => is_whole(after),
+        [(_, Word(first)), ..] => {
+            *first == "tonumber" || first.starts_with(|c: char| c.is_ascii_digit())
+        }
         _ => false,
-    })
+    }
+}
+
+fn is_call_of(tokens: &[Located<'_>], open: usize, names: &[&str]) -> bool {
+    is_ours(tokens, open) && callee(tokens, open).is_some_and(|name| names.contains(&name))
 }
 
 /// Returns true if no operator follows a value.
@@ -69,17 +83,14 @@ fn is_whole(after: &[Located<'_>]) -> bool {
     !matches!(after, [(_, Sign(".." | "." | ":" | "[") | Word("and" | "or")), ..])
 }
 
-/// Returns true if the value from `first` to `last` stands where a prefix is expected.
-fn is_prefix(tokens: &[Located<'_>], calls: &[Call], first: usize, last: usize) -> bool {
-    let is_call_of = |open: usize, names: &[&str]| {
-        is_ours(tokens, open) && callee(tokens, open).is_some_and(|name| names.contains(&name))
-    };
+/// Returns true if the value from `first` to `last` stands where a prefix is expected. `issuing` has the calls that issue a token.
+fn is_prefix(tokens: &[Located<'_>], issuing: &[&Call], first: usize, last: usize) -> bool {
     let is_place = match tokens.split_at(first).0 {
-        [.., (_, Sign("("))] => is_call_of(first - 1, &["list", "watch"]),
+        [.., (_, Sign("("))] => is_call_of(tokens, first - 1, &["list", "watch"]),
         [.., (_, Word("scope")), (_, Sign(".")), (_, Word("prefix")), (_, Sign("="))] => true,
-        [.., (_, Word("prefix")), (_, Sign("="))] => calls.iter().any(|call| {
-            (call.open..call.close).contains(&first) && is_call_of(call.open, &["access_token"])
-        }),
+        [.., (_, Word("prefix")), (_, Sign("="))] => {
+            issuing.iter().any(|call| (call.open..call.close).contains(&first))
+        }
         _ => false,
     };
     is_place && is_whole(tokens.get(last + 1..).unwrap_or_default())
