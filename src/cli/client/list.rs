@@ -33,14 +33,21 @@ pub struct ListStream {
 }
 
 impl Client {
-    /// Begins to list keys. It waits while other lists have all places, because each keeps its place until its end.
-    pub async fn open_list(&self, bucket: &str, options: &ListOptions) -> Result<ListStream> {
+    /// Begins to list keys. It waits while other lists have all places, because each keeps its place until its end. It
+    /// calls `note_wait` before each pause.
+    pub async fn open_list(
+        &self,
+        bucket: &str,
+        options: &ListOptions,
+        note_wait: impl Fn(),
+    ) -> Result<ListStream> {
         let end = Instant::now() + PLACE_WAIT_MAX;
         loop {
             match self.try_open_list(bucket, options).await {
                 Err(ClientError::Refused { message, .. })
                     if message.contains(NO_PLACE) && Instant::now() < end =>
                 {
+                    note_wait();
                     sleep(PLACE_PAUSE).await;
                 }
                 opened => return opened,

@@ -123,7 +123,10 @@ impl Listing {
         let listed_before = self.listed;
         let left = self.most - self.listed;
         self.options.limit = Some(if left <= LIST_LIMIT_DEFAULT { left } else { NO_LIMIT });
-        let mut stream = client.open_list(&self.bucket, &self.options).await?;
+        let waiting = std::cell::LazyCell::new(StatusLine::alone);
+        let note_wait = || waiting.show("waiting until other lists have ended");
+        let mut stream = client.open_list(&self.bucket, &self.options, note_wait).await?;
+        drop(waiting);
         self.revisions.note(stream.revision);
         loop {
             let lines = match stream.next_lines().await {
