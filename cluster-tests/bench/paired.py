@@ -27,6 +27,7 @@ from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
+import disk
 from tpcc.consistency import check_consistency
 from tpcc.systems import Kvdb, drive
 from tpcc.workload import FULL, SMALL, write_population
@@ -74,7 +75,7 @@ VARIATIONS = {
 
 @dataclass
 class Cluster:
-    """Three running nodes, the leader first."""
+    """The running nodes, the leader first."""
 
     port: int
     pids: list[int]
@@ -110,18 +111,22 @@ def wait_for_leader(port: int) -> int:
 
 @contextmanager
 def running(binary: str, folder: Path, load: str, *, is_baseline: bool = False) -> Iterator[Cluster]:
-    """Runs three nodes for a load. When a node exits, jemalloc adds its statistics to the node's log."""
-    ports, nodes = free_ports(2 * len(NODES)), []
-    join = ",".join(f"127.0.0.1:{port}" for port in ports[len(NODES) :])
+    """Runs the nodes for a load. When a node exits, jemalloc adds its statistics to the node's log."""
+    ids = NODES[:1] if load in disk.DELAYS else NODES
+    ports, nodes = free_ports(2 * len(ids)), []
+    join = ",".join(f"127.0.0.1:{port}" for port in ports[len(ids) :])
     environment = {**os.environ, "KVDB_CLUSTER_SECRET": "paired", "MALLOC_CONF": PRINT_TOTALS}
     folder.mkdir()
+    if load in disk.DELAYS:
+        environment |= disk.environment(folder)
     try:
-        for node, port, peer in zip(NODES, ports, join.split(","), strict=False):
+        for node, port, peer in zip(ids, ports, join.split(","), strict=False):
             options = f"start --node-id {node} --listen 127.0.0.1:{port} --peer-listen {peer} --join {join}".split()
+            options += disk.NODE_OPTIONS if load in disk.DELAYS else []
             with (folder / f"{node}.log").open("w") as log:
                 command = [binary, *options, "--data", str(folder / str(node))]
                 nodes.append(subprocess.Popen(command, env=environment, stdout=log, stderr=log))
-        leader = [wait_for_leader(port) for port in ports[: len(NODES)]][-1] - 1
+        leader = [wait_for_leader(port) for port in ports[: len(ids)]][-1] - 1
         cluster = Cluster(ports[leader], [own.pid for own in nodes[leader:] + nodes[:leader]])
         if variation := VARIATIONS.get(load):
             cluster.heads = [head for _ in range(variation.buckets) for head in create_bank(cluster, variation)]
@@ -131,6 +136,9 @@ def running(binary: str, folder: Path, load: str, *, is_baseline: bool = False) 
                 source = (Path(__file__).parent / f"scripts/{name}.lua").read_text()
                 cluster.call("PUT", f"/bench/scripts/{name}", source, {})
             cluster.call("POST", "/bench/scripts/fill", "", {})
+        if load in disk.DELAYS:
+            fill_disk(cluster)
+            disk.set_delay(folder, disk.DELAYS[load])
         if load == FEED:
             cluster.call("POST", "/", "id=bench&secret_key=owner", {})
             triggers = {} if is_baseline else {"triggers": {FEED: {"prefix": "bench:", "script": FEED}}}
@@ -143,6 +151,13 @@ def running(binary: str, folder: Path, load: str, *, is_baseline: bool = False) 
             process.terminate()
         for process in nodes:
             process.wait()
+
+
+def fill_disk(cluster: Cluster) -> None:
+    cluster.call("POST", "/", "id=bench", {})
+    cluster.call("PUT", "/bench/scripts/cold", (Path(__file__).parent / "scripts/cold.lua").read_text(), {})
+    for values in disk.transactions():
+        cluster.call("POST", "/bench", values, {})
 
 
 def create_bank(cluster: Cluster, variation: Variation) -> Iterator[str]:
@@ -217,6 +232,8 @@ def run_load(generator: str, cluster: Cluster, load: str, seconds: float) -> int
     work = LOADS[load][0] if load in LOADS else f"--bucket bench --script {load} --arg id={{key}} --in-flight 10"
     if load == FEED:
         work = "--bucket bench --key owner --work put"
+    if load in disk.DELAYS:
+        work = disk.WORK
     options = f"bench --url {cluster.url} --json --warmup 0 --duration {seconds} {work}".split()
     result = subprocess.run([generator, *options], capture_output=True, text=True, check=False)
     if result.returncode != 0:
@@ -247,10 +264,14 @@ def process_seconds(pid: int) -> float:
 def measure(generator: str, cluster: Cluster, load: str, seconds: float) -> dict[str, float]:
     """Runs one round, and returns the microseconds per operation by kind of thread."""
     before, total = thread_times(cluster), sum(map(process_seconds, cluster.pids))
+    reads = disk.executor_reads(cluster.pids[0]) if load in disk.DELAYS else 0
     operations = run_load(generator, cluster, load, seconds)
     figures: dict[str, float] = defaultdict(float)
     for thread, (kind, nanoseconds) in thread_times(cluster).items():
         figures[kind] += (nanoseconds - before.get(thread, ("", 0))[1]) / 1e3 / operations
+    if delay := disk.DELAYS.get(load):
+        waited = (disk.executor_reads(cluster.pids[0]) - reads) * delay / operations
+        figures["leader: executor with its reads"] = figures["leader: executor"] + waited
     figures[TOTAL] = (sum(map(process_seconds, cluster.pids)) - total) * 1e6 / operations
     figures["operations a second"] = operations / seconds
     status = Path(f"/proc/{cluster.pids[0]}/status").read_text()
@@ -331,7 +352,7 @@ def main() -> None:
     mode = parser.add_mutually_exclusive_group(required=True)
     mode.add_argument("--baseline", help="the binary to compare with; it also generates the load")
     mode.add_argument("--check", action="store_true", help="only compare the allocations with their limits")
-    others = [*VARIATIONS, *SCRIPTS, FEED, *TPCC]
+    others = [*VARIATIONS, *SCRIPTS, FEED, *TPCC, *disk.DELAYS]
     parser.add_argument("--loads", help=f"some of {','.join(LOADS)}; with --baseline also {','.join(others)}")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=3)

@@ -9,6 +9,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
+#include <sys/prctl.h>
 #include <sys/syscall.h>
 #include <unistd.h>
 
@@ -30,6 +31,8 @@ static void wait_for(int kind) {
     uint64_t microseconds = delays ? delays[kind].microseconds : 0;
     if (microseconds == 0) return;
     __sync_fetch_and_add(&delays[kind].count, 1);
+    /* By default the kernel may add 50 µs, which is half of a fast disk's time. */
+    prctl(PR_SET_TIMERSLACK, 1);
     usleep(microseconds);
 }
 

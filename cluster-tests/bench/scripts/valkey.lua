@@ -4,8 +4,7 @@ local util
 server.register_function("library", function(keys)
   -- Valkey hides the standard library while it loads functions, so the first call evaluates ours.
   util = util or load_util()
-  local count = util.clamp(tonumber(server.call("GET", keys[1]) or 0) + 1, 0, 1e9)
-  assert(count > 0 and server.call("SET", keys[1], count))
+  assert(util.clamp(server.call("INCRBY", keys[1], 1), 0, 1e9) > 0)
   return 1
 end)
 
@@ -18,9 +17,12 @@ server.register_function("record", function(keys)
 end)
 
 server.register_function("reads", function(keys)
-  local first, total = tonumber(keys[1]:sub(-4)), 0
-  for item = first, first + 49 do
-    total = total + tonumber(server.call("GET", "price:" .. item))
+  local first, names, total = tonumber(keys[1]:sub(-4)), {}, 0
+  for number = 1, 50 do
+    names[number] = "price:" .. (first + number - 1)
+  end
+  for _, price in ipairs(server.call("MGET", unpack(names))) do
+    total = total + tonumber(price)
   end
   assert(total == 50 * first + 1225 and server.call("SET", keys[1], total))
   return 1

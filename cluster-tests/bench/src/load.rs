@@ -41,6 +41,21 @@ pub fn run_encrypted_load(
     })
 }
 
+/// Runs load on KVdb nodes, with so many calls of each client in flight.
+pub fn run_kvdb_streams(
+    plan: &Plan,
+    in_flight: usize,
+    urls: &[String],
+    seed: u64,
+    operation: Operation,
+) -> Result<Report, String> {
+    let connect = async |index| {
+        let requests = KvdbRequests::new(operation, RandomData::new(seed, index));
+        kvdb_http::connect_stream(urls, index, requests).await
+    };
+    checked(run_streams(plan, in_flight, connect, show_progress)?)
+}
+
 /// Runs load on members of etcd, over gRPC.
 pub fn run_etcd_load(
     plan: &Plan,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kvdb::bench::{Pace, Plan};
 
-/// Number of keys, accounts and counters in most rows.
+/// Number of keys and accounts in most rows.
 pub const KEYS: u64 = 10_000;
 /// Number of clients in most rows.
 pub const CLIENTS: usize = 64;

@@ -12,7 +12,7 @@ use cluster_tests::process::released_binary;
 use kvdb::bench::{Plan, Report};
 use tokio::runtime::Runtime;
 
-use crate::clients::kvdb_http::{self, BANK, KvdbRequests, VALUES};
+use crate::clients::kvdb_http::{BANK, VALUES};
 use crate::clients::valkey::{PipelinedValkeyClient, ValkeyClient, ValkeyCommands};
 use crate::clients::{Operation, RandomData};
 use crate::databases::etcd::EtcdCluster;
@@ -20,12 +20,14 @@ use crate::databases::kvdb::KvdbCluster;
 use crate::databases::large::LargeClusters;
 use crate::databases::valkey::ValkeyServers;
 use crate::databases::{DatabaseCluster, Dataset};
-use crate::load::{NO_CALLS, run_etcd_load, run_kvdb_load, run_load, run_stream_load};
+use crate::load::{
+    NO_CALLS, run_etcd_load, run_kvdb_load, run_kvdb_streams, run_load, run_stream_load,
+};
 use crate::machine::{self, CpuTime};
 use crate::progress::print_progress;
 use crate::results::Series;
 use crate::run_dir::RunDir;
-use crate::settings::{KEYS, Settings};
+use crate::settings::{IN_FLIGHT, KEYS, Settings};
 use crate::stats::{Noise, Round, format_figure};
 
 /// Duration of the disk test before and after each measurement.
@@ -56,8 +58,6 @@ pub struct Testbed {
     pub million_keys: Option<(KvdbCluster, EtcdCluster)>,
     /// The clusters of the rows with 5 million keys.
     pub large: Option<LargeClusters>,
-    /// The name of an aged workload and its node, between the idle row and the busy row of that workload.
-    pub aged: Option<(&'static str, KvdbCluster)>,
     runs: u64,
     /// Runtime for all calls that are not load: start, fill, ask for the status.
     pub runtime: Runtime,
@@ -83,7 +83,6 @@ impl Testbed {
             valkey: None,
             million_keys: None,
             large: None,
-            aged: None,
             runs: 0,
             runtime,
             run_dir,
@@ -160,7 +159,6 @@ impl Testbed {
         self.large = None;
         self.ours = None;
         self.released = None;
-        self.aged = None;
         self.etcd = None;
         self.valkey = None;
         self.million_keys = None;
@@ -242,11 +240,7 @@ impl Testbed {
         operation: Operation,
     ) -> Result<Report, String> {
         let urls = self.kvdb()?.leader_url()?;
-        let seed = self.seed();
-        run_stream_load(plan, async |index| {
-            let requests = KvdbRequests::new(operation, RandomData::new(seed, index));
-            kvdb_http::connect_stream(&urls, index, requests).await
-        })
+        run_kvdb_streams(plan, IN_FLIGHT, &urls, self.seed(), operation)
     }
 
     /// Measures both sides in rounds; the sides take turns in going first.

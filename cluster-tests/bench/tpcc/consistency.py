@@ -4,7 +4,7 @@ import sys
 from collections import Counter
 from collections.abc import Callable, Iterable
 
-from tpcc.workload import DISTRICTS, WAREHOUSES, Row, Size
+from tpcc.workload import DISTRICTS, Row, Size
 
 Tables = Callable[[str], Iterable[Row]]
 # Most conditions say that two sums are equal. A ledger has their difference, by the condition's name and the row's IDs.
@@ -13,7 +13,7 @@ Ledger = Counter[tuple[str | int, ...]]
 
 def enter_orders(ledger: Ledger, rows: Tables, size: Size) -> None:
     next_ids = {(row["d_w_id"], row["d_id"]): row["d_next_o_id"] for row in rows("district")}
-    ledger["number of districts",] = len(next_ids) - WAREHOUSES * DISTRICTS
+    ledger["number of districts",] = len(next_ids) - size.warehouses * DISTRICTS
     for (w, d), next_id in next_ids.items():
         ledger.update(("2: orders are numbered up to d_next_o_id", w, d, o) for o in range(1, next_id))
         # As written, this condition holds only until the first delivery, so the customers' deliveries are added.

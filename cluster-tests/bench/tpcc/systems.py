@@ -8,7 +8,7 @@ import subprocess
 import sys
 import time
 import urllib.request
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass
 from itertools import chain, islice
@@ -21,6 +21,8 @@ APP = Path(__file__).resolve().parents[3] / "deploy/examples/wholesale"
 TIMEOUT = 60
 # Building a request costs more than sending it, so the driver builds this many before it starts the clock.
 PREPARED_PER_SECOND, PREPARED_MAX = 2500, 100_000
+# Each connection of PostgreSQL has its own caches of plans and of the catalog, which this many calls fill.
+WARM_UP_CALLS = 200
 
 
 def run(command: list[str], folder: Path | None = None) -> float:
@@ -164,27 +166,42 @@ def client(system: Kvdb | Postgres, connection: socket.socket, work: Iterator[tu
         yield
 
 
-def drive(system: Kvdb | Postgres, size: Size, clients: int, seconds: float, seed: int) -> tuple[int, float]:
-    """Keeps one call in flight for each client. Returns the number of calls, and the seconds until the last ended."""
-    share = int(min(seconds * PREPARED_PER_SECOND, PREPARED_MAX) / clients)
-    streams = [requests(system, calls(size, seed, number)) for number in range(clients)]
-    prepared = [chain(list(islice(stream, share)), stream) for stream in streams]
-    with ExitStack() as stack, select.epoll() as epoll:
-        active = {}
-        for work in prepared:
-            connection = stack.enter_context(system.connect())
-            active[connection.fileno()] = client(system, connection, work)
-            epoll.register(connection, select.EPOLLIN)
-        done, start = 0, time.monotonic()
-        for steps in active.values():
+def run_clients(clients: dict[int, Iterator[None]], continues: Callable[[int], bool]) -> int:
+    """Keeps one call in flight for each client, by its file descriptor. Returns the number of calls.
+
+    A client stops once `continues` is false for the number of its calls.
+    """
+    done = dict.fromkeys(clients, 0)
+    with select.epoll() as epoll:
+        for descriptor, steps in clients.items():
+            epoll.register(descriptor, select.EPOLLIN)
             next(steps)
+        active = len(clients)
         while active:
             for descriptor, _ in epoll.poll(TIMEOUT) or sys.exit(f"no call ended within {TIMEOUT} s"):
-                next(active[descriptor])
-                done += 1
-                if time.monotonic() < start + seconds:
-                    next(active[descriptor])
+                next(clients[descriptor])
+                done[descriptor] += 1
+                if continues(done[descriptor]):
+                    next(clients[descriptor])
                 else:
                     epoll.unregister(descriptor)
-                    del active[descriptor]
+                    active -= 1
+    return sum(done.values())
+
+
+def drive(system: Kvdb | Postgres, size: Size, clients: int, seconds: float, seed: int) -> tuple[int, float]:
+    """Returns the number of calls after the warm-up, and the seconds until the last ended."""
+    warm_up = WARM_UP_CALLS if isinstance(system, Postgres) else 0
+    share = warm_up + int(min(seconds * PREPARED_PER_SECOND, PREPARED_MAX) / clients)
+    streams = [requests(system, calls(size, seed, number)) for number in range(clients)]
+    prepared = [chain(list(islice(stream, share)), stream) for stream in streams]
+    with ExitStack() as stack:
+        connected = {}
+        for work in prepared:
+            connection = stack.enter_context(system.connect())
+            connected[connection.fileno()] = client(system, connection, work)
+        if warm_up:
+            run_clients(connected, lambda done: done < warm_up)
+        start = time.monotonic()
+        done = run_clients(connected, lambda _: time.monotonic() < start + seconds)
         return done, time.monotonic() - start

@@ -19,7 +19,6 @@ COLUMNS: dict[str, list[str]] = {
     table: [column.split()[0] for column in columns.split(",")]
     for table, columns in re.findall(r"create table (\w+) \(([^)]*)\)", SCHEMA.read_text())
 }
-WAREHOUSES = 2
 DISTRICTS = 10
 MIX = {"new_order": 45, "payment": 43, "order_status": 4, "delivery": 4, "stock_level": 4}
 UNKNOWN_ITEM = 999_999
@@ -37,6 +36,7 @@ class Size:
     customers: int
     # The small size drops this many bits from NURand's masks, so that its skew stays about the same.
     dropped_bits: int
+    warehouses: int = 2
 
     @property
     def names(self) -> int:
@@ -88,7 +88,7 @@ class Dice:
         return {"c_id": self.customer_id(), "c_last": None}
 
     def other_warehouse(self, home: int) -> int:
-        return (home + self.between(0, WAREHOUSES - 2)) % WAREHOUSES + 1
+        return (home + self.between(0, self.size.warehouses - 2)) % self.size.warehouses + 1
 
 
 def last_name(number: int) -> str:
@@ -101,7 +101,7 @@ def population(size: Size) -> Iterator[tuple[str, list[int], list[Any]]]:
     between, text = dice.between, dice.text
     for i in range(1, size.items + 1):
         yield "item", [i], [between(1, 10_000), text(14, 24), between(100, 10_000), dice.product_data()]
-    for w in range(1, WAREHOUSES + 1):
+    for w in range(1, size.warehouses + 1):
         yield "warehouse", [w], [text(6, 10), *dice.address(), between(0, 2000) / 1e4, paid * DISTRICTS]
         for i in range(1, size.items + 1):
             infos = [text(24, 24) for _ in range(DISTRICTS)]
@@ -157,7 +157,7 @@ def order_lines(dice: Dice, home: int) -> list[Row]:
 
 def calls(size: Size, seed: int, client: int) -> Iterator[tuple[str, Row]]:
     """Yields a client's transactions, with their arguments in the order of the SQL functions."""
-    dice, w = Dice(size, f"{seed} {client}"), client % WAREHOUSES + 1
+    dice, w = Dice(size, f"{seed} {client}"), client % size.warehouses + 1
     deck = [name for name, share in MIX.items() for _ in range(share)]
     while True:
         dice.source.shuffle(deck)
@@ -174,4 +174,5 @@ def calls(size: Size, seed: int, client: int) -> Iterator[tuple[str, Row]]:
             elif name == "delivery":
                 yield name, {"w_id": w, "carrier_id": dice.between(1, 10)}
             else:
-                yield name, {"w_id": w, "d_id": client // WAREHOUSES % DISTRICTS + 1, "threshold": dice.between(10, 20)}
+                own_district = client // size.warehouses % DISTRICTS + 1
+                yield name, {"w_id": w, "d_id": own_district, "threshold": dice.between(10, 20)}

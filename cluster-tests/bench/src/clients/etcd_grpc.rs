@@ -164,7 +164,9 @@ impl Client for EtcdClient {
                 self.etcd.transfer(&account(from), &account(to)).await
             }
             Operation::PutOnce(_) => Err("etcd has no idempotency keys".to_owned()),
-            Operation::Count(_) | Operation::Script(..) => Err("etcd runs no scripts".to_owned()),
+            Operation::HotTransfer(_) | Operation::Script(..) => {
+                Err("etcd runs no scripts".to_owned())
+            }
         }
     }
 }

@@ -6,8 +6,10 @@ use kvdb::bench::Random;
 pub const VALUE_BYTES: usize = 256;
 /// Initial balance of each account.
 pub const BALANCE: u64 = 1_000_000;
+/// Initial balance of the hot account, which pays every transfer of its row.
+pub const HOT_BALANCE: u64 = 1_000_000_000;
 
-/// The operation that a client repeats. The number is that of the keys, accounts or counters to choose from.
+/// The operation that a client repeats. The number is that of the keys or accounts to choose from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
     /// Writes a value.
@@ -18,8 +20,8 @@ pub enum Operation {
     Get(u64),
     /// Moves an amount of 1 between two accounts, atomically.
     Transfer(u64),
-    /// Increments a counter by a script.
-    Count(u64),
+    /// The same from the hot account, which has this number, to one of those below it.
+    HotTransfer(u64),
     /// Writes a value of this size, instead of the usual one.
     PutSized(u64, usize),
     /// Calls the script of this name in `scripts/`, which returns 1 if its result is right.

@@ -11,7 +11,7 @@ use super::input::{Operation, RandomData, VALUE_BYTES, account, key, sized_key};
 
 /// The bucket with values.
 pub const VALUES: &str = "bench";
-/// The bucket with accounts, counters and scripts.
+/// The bucket with accounts and scripts.
 pub const BANK: &str = "bank";
 
 /// Moves an amount between two accounts, if the first holds enough. The other databases run the same
@@ -27,17 +27,6 @@ if err then
   kvdb.abort(500, err)
 end
 kvdb.print(1)
-"#;
-
-/// Increments a counter.
-pub const COUNT: &str = r#"
-local key = kvdb.var.counter
-local next = tonumber((kvdb.get(key)) or 0) + 1
-local err = kvdb.set(key, next)
-if err then
-  kvdb.abort(500, err)
-end
-kvdb.print(next)
 "#;
 
 /// Creates the requests of a client, and checks the answers.
@@ -57,11 +46,15 @@ impl KvdbRequests {
 /// Returns the bucket that holds the keys of an operation.
 fn bucket_of(operation: Operation) -> &'static str {
     match operation {
-        Operation::Transfer(_) | Operation::Count(_) | Operation::Script(..) => BANK,
+        Operation::Transfer(_) | Operation::HotTransfer(_) | Operation::Script(..) => BANK,
         Operation::Put(_) | Operation::PutOnce(_) | Operation::PutSized(..) | Operation::Get(_) => {
             VALUES
         }
     }
+}
+
+fn transfer_path((from, to): (u64, u64)) -> String {
+    format!("/{BANK}/scripts/transfer?from={}&to={}&amount=1", account(from), account(to))
 }
 
 impl RequestGenerator for KvdbRequests {
@@ -84,14 +77,11 @@ impl RequestGenerator for KvdbRequests {
             Operation::Get(keys) => format!("/{bucket}/{}", key(self.random.below(keys))),
             Operation::Transfer(accounts) => {
                 request.method = "POST";
-                let (from, to) = self.random.pair(accounts);
-                let (from, to) = (account(from), account(to));
-                format!("/{bucket}/scripts/transfer?from={from}&to={to}&amount=1")
+                transfer_path(self.random.pair(accounts))
             }
-            Operation::Count(counters) => {
+            Operation::HotTransfer(hot) => {
                 request.method = "POST";
-                let counter = self.random.below(counters);
-                format!("/{bucket}/scripts/count?counter=c{counter:015}")
+                transfer_path((hot, self.random.below(hot)))
             }
             Operation::Script(name, keys) => {
                 request.method = "POST";
@@ -107,9 +97,8 @@ impl RequestGenerator for KvdbRequests {
             Operation::Put(_) | Operation::PutSized(..) => true,
             Operation::PutOnce(_) => answer.header("idempotency-replayed").is_none(),
             Operation::Get(_) => answer.body.len() == VALUE_BYTES,
-            Operation::Transfer(_) | Operation::Script(..) => answer.body == b"1",
-            Operation::Count(_) => {
-                std::str::from_utf8(answer.body).is_ok_and(|n| n.parse::<u64>().is_ok())
+            Operation::Transfer(_) | Operation::HotTransfer(_) | Operation::Script(..) => {
+                answer.body == b"1"
             }
         };
         let said = || format!("an answer of {} bytes that says something else", answer.body.len());
@@ -122,6 +111,7 @@ impl LineGenerator for KvdbRequests {
     fn next_line(&mut self, _serial: u64, text: &mut String) {
         let (from, to) = match self.operation {
             Operation::Transfer(accounts) => self.random.pair(accounts),
+            Operation::HotTransfer(hot) => (hot, self.random.below(hot)),
             Operation::Script(name, keys) => {
                 let key = key(self.random.below(keys));
                 let _ = write!(text, r#"{{"run":"{name}","params":{{"id":"{name}:{key}"}}}}"#);
@@ -136,10 +126,7 @@ impl LineGenerator for KvdbRequests {
                 );
                 return;
             }
-            Operation::Put(keys)
-            | Operation::PutSized(keys, _)
-            | Operation::Get(keys)
-            | Operation::Count(keys) => {
+            Operation::Put(keys) | Operation::PutSized(keys, _) | Operation::Get(keys) => {
                 let key = key(self.random.below(keys));
                 // Writing to memory cannot fail, and neither keys nor values need an escape.
                 let _ = write!(text, r#"{{"set":"{key}","value":"{}"}}"#, self.random.value());
@@ -209,8 +196,8 @@ mod tests {
         let transfer = requested(Operation::Transfer(2));
         assert!(transfer.path.starts_with("/bank/scripts/transfer?from=a0000"), "{transfer:?}");
         assert_eq!(
-            requested(Operation::Count(1)).path,
-            "/bank/scripts/count?counter=c000000000000000"
+            requested(Operation::HotTransfer(1)).path,
+            "/bank/scripts/transfer?from=a000000000000001&to=a000000000000000&amount=1"
         );
     }
 

@@ -18,4 +18,6 @@ pub mod valkey_queue;
 pub mod viewers;
 pub mod watchers;
 
-pub use input::{BALANCE, Operation, RandomData, VALUE_BYTES, account, key, sized_key};
+pub use input::{
+    BALANCE, HOT_BALANCE, Operation, RandomData, VALUE_BYTES, account, key, sized_key,
+};

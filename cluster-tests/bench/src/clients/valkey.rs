@@ -13,11 +13,10 @@ use super::resp::{self, Reply};
 /// The transfer as a Valkey script. Other clients never see a half-done transfer, but a script that fails
 /// half-way keeps what it wrote.
 pub const TRANSFER: &str = "\
-local have, there = tonumber(server.call('GET', KEYS[1])), tonumber(server.call('GET', KEYS[2])) \
-local amount = tonumber(ARGV[1]) \
-if not have or not there or have < amount then return 0 end \
-server.call('SET', KEYS[1], have - amount) \
-server.call('SET', KEYS[2], there + amount) \
+local balances, amount = server.call('MGET', KEYS[1], KEYS[2]), ARGV[1] \
+if not balances[1] or not balances[2] or tonumber(balances[1]) < tonumber(amount) then return 0 end \
+server.call('DECRBY', KEYS[1], amount) \
+server.call('INCRBY', KEYS[2], amount) \
 return 1";
 
 /// Waits until the primary and one replica have synced the connection's writes.
@@ -63,7 +62,7 @@ impl ValkeyCommands {
             Operation::PutOnce(_)
             | Operation::PutSized(..)
             | Operation::Get(_)
-            | Operation::Count(_) => {
+            | Operation::HotTransfer(_) => {
                 return Err("not asked of Valkey".to_owned());
             }
         };

@@ -15,7 +15,7 @@ use tokio::runtime::Handle;
 use super::cluster::{DatabaseCluster, READY, wait_until_idle};
 use super::dataset::{Dataset, ValueKind, in_batches};
 use super::wait::POLL;
-use crate::clients::kvdb_http::{BANK, COUNT, TRANSFER, VALUES, transaction};
+use crate::clients::kvdb_http::{BANK, TRANSFER, VALUES, transaction};
 use crate::processes::die_with_parent;
 use crate::progress::print_progress;
 
@@ -44,7 +44,6 @@ impl KvdbCluster {
                 ours.cluster.create_bucket(leader, bucket, "").await;
             }
             ours.cluster.put_script(leader, BANK, "transfer", TRANSFER).await;
-            ours.cluster.put_script(leader, BANK, "count", COUNT).await;
         });
         Ok(ours)
     }

@@ -13,8 +13,10 @@ const RESULTS_TEMPLATE: &str = include_str!("results.md");
 const SIZE_UNITS: [&str; 2] = ["KiB", "MiB"];
 
 /// The rows with which the page opens. Each is described without reference to another row.
-const HEADLINE: [(&str, &str, &str); 9] = [
+const HEADLINE: [(&str, &str, &str); 11] = [
+    ("hot-postgres", "Transfers from one hot account, nodes 2 ms apart", "PostgreSQL"),
     ("tpcc-postgres", "Orders and payments, derived from TPC-C, two warehouses", "PostgreSQL"),
+    ("tpcc-10-postgres", "Orders and payments, derived from TPC-C, ten warehouses", "PostgreSQL"),
     ("transfer-valkey", "Bank transfer by a script, 10,000 accounts", "Valkey"),
     ("put-grpc", "Write of 256 bytes", "etcd"),
     ("get-leader", "Linearizable read", "etcd"),
@@ -53,10 +55,12 @@ const APPS: [(&str, &str, &str); 4] = [
 ];
 
 /// The rows with 5 million keys, with a cache that holds them and with one that does not.
-const LARGE: [(&str, &str, &str); 6] = [
+const LARGE: [(&str, &str, &str); 8] = [
     ("five-million", "Write of 256 bytes, default cache", "50,000 keys"),
     ("five-million-get", "Read, default cache", "50,000 keys"),
     ("five-million-script", "Script that swaps two values, default cache", "50,000 keys"),
+    ("nvme-get", "Read, small cache and fast disk", "50,000 keys"),
+    ("nvme-script", "Script that swaps two values, small cache and fast disk", "50,000 keys"),
     ("delayed-put", "Write of 256 bytes, small cache and slow disk", "50,000 keys"),
     ("delayed-get", "Read, small cache and slow disk", "50,000 keys"),
     ("delayed-script", "Script that swaps two values, small cache and slow disk", "50,000 keys"),

@@ -51,15 +51,11 @@ pub(super) const fn writers<const MS: u64>(name: &'static str, what: &'static st
     Row { direction: AtMost, target: WRITERS_TARGET, ..row }
 }
 
-pub(super) const READERS: Row = beside_etcd(
-    "readers-100-ms",
-    "median linearizable GET, 16 clients; 100 ms round trip",
-    |testbed| latency(testbed, 100, 16, Operation::Get(KEYS), 0),
+pub(super) const FOLLOWER_READERS: Row = beside_etcd(
+    "follower-100-ms",
+    "median linearizable GET at a follower, 16 clients; 100 ms round trip",
+    |testbed| latency(testbed, 100, 16, Operation::Get(KEYS), 1),
 );
-pub(super) const FOLLOWER_READERS: Row =
-    beside_etcd("follower-100-ms", "the same at a follower", |testbed| {
-        latency(testbed, 100, 16, Operation::Get(KEYS), 1)
-    });
 
 fn url_of(cluster: &mut dyn DatabaseCluster, node: usize) -> Result<Vec<String>, String> {
     Ok(Vec::from_iter(cluster.urls().into_iter().cycle().nth(cluster.leader()? + node)))

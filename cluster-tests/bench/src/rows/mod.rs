@@ -9,6 +9,7 @@ mod apps;
 mod background;
 mod conduit;
 mod distance;
+mod hot_account;
 mod indexes;
 mod large;
 mod latency;

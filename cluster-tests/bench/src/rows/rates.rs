@@ -84,11 +84,16 @@ pub(super) fn check_sum_of(testbed: &mut Testbed, all: u64) -> Result<(), String
 
 /// The same in any cluster.
 pub(super) fn check_accounts(ours: &mut KvdbCluster, all: u64) -> Result<(), String> {
+    check_total(ours, all, all * BALANCE)
+}
+
+/// Checks the number of accounts, and the sum of their balances.
+pub(super) fn check_total(ours: &mut KvdbCluster, all: u64, total: u64) -> Result<(), String> {
     let reply = ours.call("GET", &format!("/{BANK}/?prefix=a&values=true&limit={all}"))?;
     let values = reply.text();
     let balances = values.lines().filter_map(|line| line.split_once('=')?.1.parse::<u64>().ok());
     let (accounts, sum) = balances.fold((0, 0), |(n, sum), balance| (n + 1, sum + balance));
-    if (accounts, sum) == (all, all * BALANCE) {
+    if (accounts, sum) == (all, total) {
         return Ok(());
     }
     Err(format!("{}: {accounts} accounts hold {sum}: money was made or lost", ours.name()))
@@ -115,14 +120,6 @@ pub(super) fn get_spread(testbed: &mut Testbed) -> Result<Measured, String> {
         testbed,
         |testbed| ours(testbed, GET, Nodes::All),
         |testbed| Ok(etcd(testbed, GET, Nodes::Leader)?.max(etcd(testbed, GET, Nodes::All)?)),
-    )
-}
-
-pub(super) fn hot_counter(testbed: &mut Testbed) -> Result<Measured, String> {
-    rounds(
-        testbed,
-        |testbed| ours(testbed, Operation::Count(1), Nodes::Leader),
-        |testbed| ours(testbed, Operation::Count(KEYS), Nodes::Leader),
     )
 }
 

@@ -27,22 +27,15 @@ fn stream(testbed: &mut Testbed, operation: Operation) -> Result<f64, String> {
 }
 
 /// Compares many calls in a request with one.
-fn against_single_calls(testbed: &mut Testbed, operation: Operation) -> Result<Measured, String> {
+pub(super) fn transfer(testbed: &mut Testbed) -> Result<Measured, String> {
     let (rounds, plan) = (testbed.settings.rounds, testbed.settings.closed(CLIENTS));
+    let operation = Operation::Transfer(KEYS);
     let rounds = testbed.measure_rounds(
         rounds,
         |testbed| stream(testbed, operation),
         |testbed| Ok(testbed.load_kvdb(&plan, operation, Nodes::Leader)?.per_second()),
     )?;
     Ok(rounds.into())
-}
-
-pub(super) fn put(testbed: &mut Testbed) -> Result<Measured, String> {
-    against_single_calls(testbed, Operation::Put(KEYS))
-}
-
-pub(super) fn transfer(testbed: &mut Testbed) -> Result<Measured, String> {
-    against_single_calls(testbed, Operation::Transfer(KEYS))
 }
 
 pub(super) fn transfer_valkey(testbed: &mut Testbed) -> Result<Measured, String> {

@@ -37,25 +37,17 @@ pub(super) fn idempotent(testbed: &mut Testbed) -> Result<Measured, String> {
     })
 }
 
-fn spread(testbed: &mut Testbed, operation: Operation) -> Result<Measured, String> {
+pub(super) fn transfer_spread(testbed: &mut Testbed) -> Result<Measured, String> {
     let mut ours =
         testbed.start_kvdb("spread", &Launch::of(3).flag("--script-routing", "forward"))?;
     ours.insert(&Dataset::accounts(BANK, KEYS))?;
     let (rounds, plan) = (testbed.settings.rounds, testbed.settings.closed(CLIENTS));
     let rate = |urls: Vec<String>| {
         move |testbed: &mut Testbed| {
-            Ok(run_kvdb_load(&plan, &urls, testbed.seed(), operation)?.per_second())
+            Ok(run_kvdb_load(&plan, &urls, testbed.seed(), Operation::Transfer(KEYS))?.per_second())
         }
     };
     let rounds = testbed.measure_rounds(rounds, rate(ours.urls()), rate(ours.leader_url()?))?;
     check_accounts(&mut ours, KEYS)?;
     Ok(rounds.into())
-}
-
-pub(super) fn put_spread(testbed: &mut Testbed) -> Result<Measured, String> {
-    spread(testbed, Operation::Put(KEYS))
-}
-
-pub(super) fn transfer_spread(testbed: &mut Testbed) -> Result<Measured, String> {
-    spread(testbed, Operation::Transfer(KEYS))
 }

@@ -34,39 +34,26 @@ local first = last - count + 1"#;
 const READ: &str = r#"local last = tonumber((kvdb.get("updates")))"#;
 
 pub(super) const ISSUES: Row =
-    idle("aged-issues", "the 20 newest open issues, after a million were closed", |testbed| {
-        measure(testbed, &workloads::ISSUES, false)
+    row("aged-issues", "the 20 newest open issues, after a million were closed", |testbed| {
+        measure(testbed, &workloads::ISSUES)
     });
-pub(super) const ISSUES_BUSY: Row =
-    busy("aged-issues-busy", |testbed| measure(testbed, &workloads::ISSUES, true));
 pub(super) const QUEUE: Row =
-    idle("aged-queue", "the first 20 jobs of a queue, after a million were taken", |testbed| {
-        measure(testbed, &workloads::QUEUE, false)
+    row("aged-queue", "the first 20 jobs of a queue, after a million were taken", |testbed| {
+        measure(testbed, &workloads::QUEUE)
     });
-pub(super) const QUEUE_BUSY: Row =
-    busy("aged-queue-busy", |testbed| measure(testbed, &workloads::QUEUE, true));
-pub(super) const LEADERS: Row = idle(
+pub(super) const LEADERS: Row = row(
     "aged-leaders",
     "the top 20 of 1,000 players and a rank, after a million scores",
-    |testbed| measure(testbed, &workloads::LEADERS, false),
+    |testbed| measure(testbed, &workloads::LEADERS),
 );
-pub(super) const LEADERS_BUSY: Row =
-    busy("aged-leaders-busy", |testbed| measure(testbed, &workloads::LEADERS, true));
-pub(super) const SESSIONS: Row = idle(
-    "aged-sessions",
-    "a user's 20 sessions, after a million of 100 users expired",
-    |testbed| measure(testbed, &workloads::SESSIONS, false),
-);
-pub(super) const SESSIONS_BUSY: Row =
-    busy("aged-sessions-busy", |testbed| measure(testbed, &workloads::SESSIONS, true));
+pub(super) const SESSIONS: Row =
+    row("aged-sessions", "a user's 20 sessions, after a million of 100 users expired", |testbed| {
+        measure(testbed, &workloads::SESSIONS)
+    });
 
-const fn idle(name: &'static str, what: &'static str, measure: Measure) -> Row {
-    let peer = "KVdb: on fresh data";
-    Row { name, what, peer, unit: "ms", direction: Direction::AtMost, target: 3.0, measure }
-}
-
-const fn busy(name: &'static str, measure: Measure) -> Row {
-    Row { target: 5.0, ..idle(name, "the same while 1,000 updates a second continue", measure) }
+const fn row(name: &'static str, what: &'static str, measure: Measure) -> Row {
+    let peer = "KVdb: on fresh data; both beside 1,000 updates a second";
+    Row { name, what, peer, unit: "ms", direction: Direction::AtMost, target: 5.0, measure }
 }
 
 fn update_path(bucket: &str, count: u64) -> String {
@@ -113,16 +100,9 @@ fn start_aged(
     Ok(ours)
 }
 
-fn measure(testbed: &mut Testbed, workload: &Workload, is_busy: bool) -> Result<Measured, String> {
+fn measure(testbed: &mut Testbed, workload: &Workload) -> Result<Measured, String> {
     let updates = testbed.settings.scaled(1_000_000, 100_000);
-    // The idle row only reads, so the busy row can use its data.
-    let mut ours = match testbed.aged.take() {
-        Some((name, ours)) if name == workload.name => ours,
-        other => {
-            drop(other);
-            start_aged(testbed, workload, updates)?
-        }
-    };
+    let mut ours = start_aged(testbed, workload, updates)?;
     let (urls, settings) = (ours.leader_url()?, testbed.settings);
     // The warm-up hides what a read costs before the node has reacted to it.
     let begun = Instant::now();
@@ -139,14 +119,10 @@ fn measure(testbed: &mut Testbed, workload: &Workload, is_busy: bool) -> Result<
                 &[update_path("aged", STEP)],
             )
         };
-        let report = if is_busy { beside(steps, reads)?.1 } else { reads()? };
-        Ok(1000.0 / report.per_second())
+        Ok(1000.0 / beside(steps, reads)?.1.per_second())
     };
     let rounds =
         testbed.measure_rounds(settings.rounds, |_| mean_ms("aged"), |_| mean_ms("fresh"))?;
-    if !is_busy {
-        testbed.aged = Some((workload.name, ours));
-    }
     let updates = format_figure(updates as f64);
     Ok(Measured { rounds, note: format!("after {updates} updates") })
 }
