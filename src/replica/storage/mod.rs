@@ -62,7 +62,7 @@ pub use kept_tables::{KeptTables, TableId, is_table};
 pub(crate) use ownership::is_lost;
 pub use pace::{Pace, Paced, Throttle};
 pub use paths::{inaccessible_file, with_real_paths};
-pub use read_time::memory_only;
+pub use read_time::{DiskSpeed, memory_only};
 pub use space::Space;
 pub use state::{ScanFigures, State};
 pub use stopped::StoppedState;

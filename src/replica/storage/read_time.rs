@@ -1,14 +1,13 @@
 //! Decides whether a read may wait for the disk on its thread.
 //!
-//! A row that is in no cache of ours is usually in the kernel's, and then the read takes some microseconds. After a start,
-//! or with more data than memory, it comes from disk and takes many times as long. Meanwhile the thread's other
-//! tasks must go on, but moving them costs more than a fast read. So reads stay on their thread while they are fast on
-//! average.
+//! A row that is in no cache of ours is usually in the kernel's, and then the read takes some microseconds. After a start, or with more
+//! data than memory, it comes from disk and blocks its thread. So [`DiskSpeed`] follows the average time for which such *misses* block.
+//! Hits of our own cache do not count, because the disk is no faster for them.
 //!
-//! On a busy machine a read also takes long because its thread waits for a core. So a slow read counts only if its thread has
-//! blocked. Finding that out costs a system call, which only the reads after a slow one make.
+//! On a busy machine a read also takes long because its thread waits for a core. So a read counts only if its thread has blocked.
+//! Finding that out costs a system call, and telling a miss from a hit costs a second lookup. Only the reads after a long one pay those.
 //!
-//! While they are slow, work that runs in [`memory_only`] stops at its first miss. Its caller repeats it on a thread that may wait.
+//! While misses block, work that runs in [`memory_only`] stops at its first miss. Its caller repeats it on a thread that may wait.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,11 +22,13 @@ use crate::platform::times_blocked;
 
 /// The weight of the newest read in the average is one in so many.
 const READS: u64 = 32;
-/// Reads that take longer than this on average leave their thread.
-const FAST: Duration = Duration::from_micros(150);
-/// A read counts for at most this, so that a single one does not make the disk slow.
-const SAMPLE_MAX: Duration = Duration::from_millis(4);
-/// The reads after a slow one for which the kernel is asked.
+/// This is about what it costs a thread to give a call to another. Misses that block for less stay on their thread.
+const HANDOVER: Duration = Duration::from_micros(30);
+/// A local SSD is faster than this, and a volume on the network is slower.
+const FAST_MAX: Duration = Duration::from_micros(300);
+/// A read counts for at most this, so that a single one changes nothing.
+const SAMPLE_MAX: Duration = Duration::from_micros(900);
+/// The reads after a long one for which the kernel is asked.
 const WATCHED_READS: u64 = 64;
 
 type Found<'db> = Result<Option<DBPinnableSlice<'db>>, rocksdb::Error>;
@@ -37,7 +38,7 @@ thread_local! {
     static HAS_MISSED: Cell<Option<bool>> = const { Cell::new(None) };
 }
 
-/// Runs work whose reads fail instead of waiting for a slow disk. Also returns true if one has failed so. The result must then
+/// Runs work whose reads fail instead of waiting for the disk. Also returns true if one has failed so. The result must then
 /// be discarded, even if the work has ignored the error.
 pub fn memory_only<T>(work: impl FnOnce() -> T) -> (T, bool) {
     let outer = HAS_MISSED.replace(Some(false));
@@ -51,7 +52,18 @@ pub(super) fn note_miss(error: &rocksdb::Error) -> bool {
     is_miss
 }
 
-/// The average time of recent reads.
+/// The time for which a read blocks if it misses our caches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DiskSpeed {
+    /// It hardly blocks: the kernel has the files in memory.
+    Cached,
+    /// Reads should overlap, but a single one delays its thread only briefly.
+    Fast,
+    /// No read should delay other work.
+    Slow,
+}
+
+/// The average time for which recent misses have blocked.
 #[derive(Default)]
 pub(super) struct ReadTime {
     nanoseconds: AtomicU64,
@@ -60,14 +72,17 @@ pub(super) struct ReadTime {
 }
 
 impl ReadTime {
-    /// Returns true if reads wait for the disk.
-    pub(super) fn is_slow(&self) -> bool {
-        u128::from(self.nanoseconds.load(Ordering::Relaxed)) > FAST.as_nanos()
+    pub(super) fn speed(&self) -> DiskSpeed {
+        match Duration::from_nanos(self.nanoseconds.load(Ordering::Relaxed)) {
+            average if average <= HANDOVER => DiskSpeed::Cached,
+            average if average <= FAST_MAX => DiskSpeed::Fast,
+            _ => DiskSpeed::Slow,
+        }
     }
 
     /// Returns true if this thread's reads must stay in memory.
     pub(super) fn forbids_disk(&self) -> bool {
-        HAS_MISSED.get().is_some() && self.is_slow()
+        HAS_MISSED.get().is_some() && self.speed() != DiskSpeed::Cached
     }
 
     /// Reads a row with `get`, and copies it out of the cache.
@@ -83,34 +98,47 @@ impl ReadTime {
     }
 
     fn pinned<'db>(&self, get: impl Fn(ReadOptions) -> Found<'db>) -> Found<'db> {
-        if !self.is_slow() {
-            return self.timed(|| get(ReadOptions::default()));
+        let from_disk = || self.timed(|| get(ReadOptions::default()));
+        if !self.is_watching() {
+            return from_disk();
         }
         let mut in_memory = ReadOptions::default();
         in_memory.set_read_tier(ReadTier::BlockCache);
         match get(in_memory) {
-            Err(error) if error.kind() == ErrorKind::Incomplete && HAS_MISSED.get().is_none() => {
-                run_blocking(|| self.timed(|| get(ReadOptions::default())))
+            Err(error) if error.kind() == ErrorKind::Incomplete && !self.forbids_disk() => {
+                if self.speed() == DiskSpeed::Slow { run_blocking(from_disk) } else { from_disk() }
             }
-            // Hits do not count here, because the disk is no faster for them.
-            found => found,
+            found => {
+                self.count_watched();
+                found
+            }
         }
     }
 
+    /// Times a read that may miss.
     pub(super) fn timed<T>(&self, read: impl FnOnce() -> T) -> T {
-        let watched = self.watched.load(Ordering::Relaxed);
-        let (blocked, begun) = ((watched > 0).then(times_blocked), Instant::now());
+        let (blocked, begun) = (self.is_watching().then(times_blocked), Instant::now());
         let (found, took) = (read(), begun.elapsed());
-        if took <= FAST || blocked.is_some_and(|before| times_blocked() > before) {
-            self.note(took.min(SAMPLE_MAX));
-        } else {
-            self.note(Duration::ZERO);
+        if let Some(before) = blocked {
+            let has_blocked = took > HANDOVER && times_blocked() > before;
+            self.note(if has_blocked { took.min(SAMPLE_MAX) } else { Duration::ZERO });
         }
-        self.watched.store(
-            if took > FAST { WATCHED_READS } else { watched.saturating_sub(1) },
-            Ordering::Relaxed,
-        );
+        if took > HANDOVER {
+            self.watched.store(WATCHED_READS, Ordering::Relaxed);
+        } else {
+            self.count_watched();
+        }
         found
+    }
+
+    fn is_watching(&self) -> bool {
+        self.watched.load(Ordering::Relaxed) > 0 || self.speed() != DiskSpeed::Cached
+    }
+
+    fn count_watched(&self) {
+        if let Some(left) = self.watched.load(Ordering::Relaxed).checked_sub(1) {
+            self.watched.store(left, Ordering::Relaxed);
+        }
     }
 
     /// Threads that do this at the same time may lose a read: the average is only approximate.
@@ -127,7 +155,7 @@ mod tests {
 
     #[test]
     #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-    fn only_reads_that_block_make_the_disk_slow_until_many_were_fast() {
+    fn only_reads_that_block_leave_their_thread_until_many_were_fast() {
         let time = ReadTime::default();
         for _ in 0..5 {
             let begun = Instant::now();
@@ -135,12 +163,37 @@ mod tests {
         }
         let after_each = [(); 2].map(|()| {
             time.timed(|| std::thread::sleep(3 * SAMPLE_MAX));
-            time.is_slow()
+            memory_only(|| time.forbids_disk()).0
         });
-        assert_eq!(after_each, [false, true]);
+        assert_eq!((after_each, time.forbids_disk()), ([false, true], false));
         (0..10).for_each(|_| time.timed(|| ()));
-        assert!(time.is_slow());
+        assert_eq!(time.speed(), DiskSpeed::Fast);
         (0..100).for_each(|_| time.timed(|| ()));
-        assert!(!time.is_slow());
+        assert_eq!(time.speed(), DiskSpeed::Cached);
+    }
+
+    #[test]
+    fn each_kind_of_disk_has_its_speed() {
+        use DiskSpeed::{Cached, Fast, Slow};
+        let speed = |micros| {
+            let time = ReadTime::default();
+            (0..200).for_each(|_| time.note(Duration::from_micros(micros)));
+            time.speed()
+        };
+        assert_eq!(
+            [0, 25, 40, 100, 250, 350, 500].map(speed),
+            [Cached, Cached, Fast, Fast, Fast, Slow, Slow]
+        );
+    }
+
+    #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+    fn hits_between_the_misses_do_not_hide_the_disk() {
+        let time = ReadTime::default();
+        for _ in 0..50 {
+            time.timed(|| std::thread::sleep(Duration::from_micros(100)));
+            (0..50).for_each(|_| assert_eq!(time.read(|_| Ok(None)), Ok(None)));
+        }
+        assert_ne!(time.speed(), DiskSpeed::Cached);
     }
 }

@@ -76,6 +76,11 @@ impl State {
         Latest(self.db())
     }
 
+    /// The time for which reads have recently waited for the disk.
+    pub fn disk_speed(&self) -> super::DiskSpeed {
+        self.current.read().read_time.speed()
+    }
+
     /// Moves all rows to the disk, and makes the next reads treat that as slow. Only tests call this.
     pub fn make_cold(&self) -> Result<()> {
         self.keep_cache_warm(false)?;
