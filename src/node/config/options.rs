@@ -326,6 +326,11 @@ impl Config {
             .unwrap_or_else(|| (self.state_memory_bytes() / 32).clamp(32 << 20, 128 << 20))
     }
 
+    /// The number of scripts that may run for long at the same time.
+    pub fn slow_scripts_max(&self) -> usize {
+        self.executor_threads.max(8)
+    }
+
     /// The base URL at which clients reach this node, without a slash at the end.
     pub fn advertise(&self) -> String {
         let scheme = if self.requires_tls() { "https" } else { "http" };

@@ -1,96 +1,62 @@
-//! The rules for batching: when a bucket's requests are worth a turn, and when that turn ends.
+//! The rules for batching: how long a turn is, and when quiet buckets wait for each other.
 //!
-//! Every turn costs a round of messages and syncs, which is most of a loaded node's work. So requests may wait for each other. These
-//! rules decide only about speed: with any answer, the [commit protocol](super::bucket_queue) is correct. They do no I/O and read no
-//! clock, and their callers own the timers.
+//! A turn sends its proposals at its end, and they cost a round of messages and syncs. Longer turns share that cost, but a bucket's
+//! callers would then move as one group, and the executor, the Raft thread and the disk would take turns instead of working at once.
+//!
+//! These rules decide only about speed: with any answer, the [commit protocol](super::bucket_queue) is correct. They do no I/O and
+//! read no clock. Each constant names the load that needs it, with the rate that two cores lose without it.
 
 use std::time::Duration;
 
-/// With fewer commands in flight than this, a request runs at once. With more, requests wait for each other.
-const UNBATCHED_MAX: usize = 8;
-/// Requests that must wait for each command in flight before they run together.
-const QUEUED_PER_IN_FLIGHT: usize = 3;
-/// Requests that will take this long together wait for no others: their commit adds little to that.
-const WORTHWHILE_TIME: Duration = Duration::from_millis(8);
-/// If the round trip to a quorum is long, requests wait one to two times this for a batch.
-pub(super) const HOLD_TIME: Duration = Duration::from_millis(4);
+/// A turn takes one in so many of its bucket's requests, and the others are being committed or answered meanwhile. One node with 256
+/// transfers in flight loses 25% if a turn takes all. Three nodes with 2,560 lose 10% if every turn takes 64.
+const TURNS_PER_LOAD: usize = 4;
+/// A turn may always take this many requests. Sixteen clients lose 14% if their turns are split further.
+const TURN_REQUESTS_MIN: usize = 32;
 
-/// Maximum requests of a turn while another bucket waits.
-const TURN_REQUESTS_MAX: usize = 64;
-/// The same if none waits. The requests of a turn are committed together, so a longer turn costs less for each of them.
-pub(super) const TURN_REQUESTS_ALONE: usize = 512;
 /// Time after which a turn ends if another bucket waits, and after which a long script no longer holds back the commands before it.
+/// This is a limit for fairness.
 pub(super) const TURN_TIME_MAX: Duration = Duration::from_millis(2);
-/// The time of a turn if no other bucket waits.
+/// The time of a turn if no other bucket waits. The workload derived from TPC-C loses 6% with the time above.
 const TURN_TIME_ALONE: Duration = Duration::from_millis(8);
-/// If the requests of such a turn have all queued for longer, it may take that long, up to this maximum. Costly calls thus share a
-/// commit as cheap ones do, and a call that has not queued is not delayed.
+/// If the requests of such a turn have all queued for longer, it may take that long, up to this maximum. Scripts of 3 ms lose 4%
+/// without that. A call that has not queued is not delayed.
 const PATIENCE_MAX: Duration = Duration::from_millis(40);
-/// The turns that a thread begins within this time send their proposals together.
+
+/// The turns that a thread begins within this time send their proposals together. A thousand quiet buckets lose 15% without that.
 const SHARED_TIME_MAX: Duration = Duration::from_millis(1);
+/// Quiet buckets wait for each other only while this many commit. A hundred buckets lose 8% if they never wait. Four clients on a disk
+/// with syncs of 2 ms lose 4% if they always do.
+const COMMITTING_MIN: usize = 8;
+/// With a longer round trip to a quorum, no bucket waits for the commit of another. A hundred buckets would lose 7% at 2 ms, and a
+/// whole round trip across regions.
+const NEAR: Duration = Duration::from_millis(1);
 
-/// The rules for batching, and what they remember of one bucket.
-#[derive(Default)]
+/// The rules for batching, and what they know of a running turn.
 pub(super) struct Batching {
-    hold_timer: HoldTimer,
-    /// True if the last turn is so long ago that the next request must not wait for others.
-    is_overdue: bool,
-    /// The average time of a request in the last turn.
-    cost: Duration,
-}
-
-/// The state of the timer that calls [`Batching::ends_hold`].
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum HoldTimer {
-    #[default]
-    Off,
-    /// No request has run since its last call.
-    Quiet,
-    SawRun,
+    /// The shortest time for which one of its requests had queued.
+    patience: Duration,
 }
 
 impl Batching {
-    /// Returns true if this many waiting requests or buckets should run now. A few requests beside many commands in flight wait for
-    /// more, until those commands have their outcome or the hold times out. A request that finds hardly anything in flight never
-    /// waits. And turns grow with the time that a commit takes, until no request waits.
-    pub(super) fn is_worth_a_turn(waiting: usize, in_flight: usize) -> bool {
-        waiting > 0 && (in_flight < UNBATCHED_MAX || waiting >= QUEUED_PER_IN_FLIGHT * in_flight)
+    pub(super) fn begin_turn() -> Self {
+        Batching { patience: PATIENCE_MAX }
     }
 
-    /// Returns true if this bucket's waiting requests should run now.
-    pub(super) fn begins_turn(&self, waiting: usize, in_flight: usize) -> bool {
-        Self::is_worth_a_turn(waiting, if self.is_overdue { 0 } else { in_flight })
-            || self.cost.saturating_mul(waiting as u32) >= WORTHWHILE_TIME
+    /// Returns the most requests of a turn, for a bucket with this many that wait or are in flight.
+    pub(super) fn turn_requests(load: usize) -> usize {
+        TURN_REQUESTS_MIN.max(load / TURNS_PER_LOAD)
     }
 
-    /// Notes that a request of this bucket begins to run.
-    pub(super) fn note_run(&mut self) {
-        self.is_overdue = false;
-        if self.hold_timer == HoldTimer::Quiet {
-            self.hold_timer = HoldTimer::SawRun;
-        }
+    /// Returns the time for which the turn may hold back its proposals, after it has taken a request that had queued for `waited`.
+    pub(super) fn add_to_turn(&mut self, waited: Duration) -> Duration {
+        self.patience = self.patience.min(waited);
+        self.patience
     }
 
-    /// Returns the time for which a turn may hold back its proposals, after it has taken a request that had queued for `waited`.
-    pub(super) fn add_to_turn(turn: &mut TurnSoFar, waited: Duration) -> Duration {
-        turn.runs += 1;
-        turn.patience = turn.patience.min(waited);
-        turn.patience
-    }
-
-    /// Returns true if a turn must end after its request of this number.
-    pub(super) fn ends_turn(
-        turn: &TurnSoFar,
-        number: usize,
-        others_wait: impl FnOnce() -> bool,
-    ) -> bool {
-        let is_long = number >= TURN_REQUESTS_MAX || turn.elapsed > TURN_TIME_MAX;
-        turn.elapsed > TURN_TIME_ALONE.max(turn.patience) || (is_long && others_wait())
-    }
-
-    /// Notes that a turn of this bucket has ended.
-    pub(super) fn note_turn(&mut self, turn: &TurnSoFar) {
-        self.cost = turn.elapsed.checked_div(turn.runs).unwrap_or_default();
+    /// Returns true if the turn must end after this time.
+    pub(super) fn ends_turn(&self, elapsed: Duration, others_wait: impl FnOnce() -> bool) -> bool {
+        elapsed > TURN_TIME_ALONE.max(self.patience) || (elapsed > TURN_TIME_MAX && others_wait())
     }
 
     /// Returns true if a thread that has held proposals for this long should begin another bucket's turn before it sends them.
@@ -98,47 +64,15 @@ impl Batching {
         elapsed < SHARED_TIME_MAX
     }
 
-    /// Returns true if a bucket with this many requests is busy. The proposals of quiet buckets do not wait for its turn.
-    pub(super) fn is_busy(requests: usize) -> bool {
-        requests >= UNBATCHED_MAX
+    /// Returns true if this many ready buckets should run now. Beside many buckets that wait for a commit, they wait until they are as
+    /// many. Quiet buckets thus share syncs and messages.
+    pub(super) fn is_worth_a_thread(ready: usize, committing: usize) -> bool {
+        ready > 0 && (committing < COMMITTING_MIN || ready >= committing)
     }
 
-    /// Returns true if a round trip to a quorum is so long that requests must not wait for a commit. If it is short, slow commits are
-    /// due to the processor or the disk, and larger batches are worth their wait.
+    /// Returns true if the round trip to a quorum is so long that no bucket may wait for the commit of another.
     pub(super) fn is_distant(round_trip: Duration) -> bool {
-        round_trip > 2 * HOLD_TIME
-    }
-
-    /// Returns true if new requests would be held back, and no timer limits that yet. The caller must then start one.
-    pub(super) fn starts_hold_timer(&mut self, in_flight: usize) -> bool {
-        let starts = self.hold_timer == HoldTimer::Off && in_flight >= UNBATCHED_MAX;
-        if starts {
-            self.hold_timer = HoldTimer::Quiet;
-        }
-        starts
-    }
-
-    /// Stops holding requests back if none has run since the timer's last call, and returns true. That ends the timer.
-    pub(super) fn ends_hold(&mut self) -> bool {
-        let ends = self.hold_timer == HoldTimer::Quiet;
-        self.hold_timer = if ends { HoldTimer::Off } else { HoldTimer::Quiet };
-        self.is_overdue |= ends;
-        ends
-    }
-}
-
-/// The figures of a running turn, by which [`Batching`] ends it.
-pub(super) struct TurnSoFar {
-    /// The time from its start to the end of its last run.
-    pub(super) elapsed: Duration,
-    runs: u32,
-    /// The shortest time for which one of its requests had queued.
-    patience: Duration,
-}
-
-impl Default for TurnSoFar {
-    fn default() -> Self {
-        TurnSoFar { elapsed: Duration::ZERO, runs: 0, patience: PATIENCE_MAX }
+        round_trip > NEAR
     }
 }
 
@@ -147,49 +81,26 @@ mod tests {
     use super::*;
 
     /// The number of requests of a turn, if each has queued for `waited` and takes `cost`, in microseconds.
-    fn turn_length(waited: u64, cost: u64, others_wait: bool) -> Option<usize> {
-        let mut turn = TurnSoFar::default();
-        (1..=TURN_REQUESTS_ALONE).find(|number| {
-            Batching::add_to_turn(&mut turn, Duration::from_micros(waited));
-            turn.elapsed += Duration::from_micros(cost);
-            Batching::ends_turn(&turn, *number, || others_wait)
-        })
+    fn turn_length(load: usize, waited: u64, cost: u64, others_wait: bool) -> usize {
+        let (mut batching, most) = (Batching::begin_turn(), Batching::turn_requests(load));
+        let ends = |number: &usize| {
+            batching.add_to_turn(Duration::from_micros(waited));
+            batching.ends_turn(Duration::from_micros(cost * *number as u64), || others_wait)
+        };
+        (1..=most).find(ends).unwrap_or(most)
+    }
+
+    #[test]
+    fn a_turn_leaves_most_of_a_busy_buckets_requests_to_the_other_stages() {
+        let lengths = [1, 64, 256, 2048].map(|load| turn_length(load, 0, 1, false));
+        assert_eq!(lengths, [32, 32, 64, 512]);
     }
 
     #[test]
     fn a_turn_is_short_if_others_wait_and_long_if_its_requests_have_queued() {
-        assert_eq!(turn_length(0, 1, true), Some(64));
-        assert_eq!(turn_length(0, 1, false), None);
-        assert_eq!(turn_length(0, 1000, true), Some(3));
-        assert_eq!(turn_length(0, 1000, false), Some(9));
-        assert_eq!(turn_length(20_000, 1000, false), Some(21));
-        assert_eq!(turn_length(900_000, 1000, false), Some(41));
-    }
-
-    #[test]
-    fn costly_requests_wait_for_no_others() {
-        let mut turn = TurnSoFar { elapsed: Duration::from_millis(4), ..TurnSoFar::default() };
-        Batching::add_to_turn(&mut turn, Duration::ZERO);
-        let mut batching = Batching::default();
-        assert!(!batching.begins_turn(2, 8));
-        batching.note_turn(&turn);
-        assert!(batching.begins_turn(2, 8) && !batching.begins_turn(1, 8));
-    }
-
-    #[test]
-    fn a_request_with_little_in_flight_never_waits_and_turns_grow_until_none_waits() {
-        assert!(Batching::is_worth_a_turn(1, 0));
-        assert!(!Batching::is_worth_a_turn(0, 0));
-        // Clients that each call once, during a commit that never ends.
-        let (mut waiting, mut in_flight) = (0, 0);
-        for clients in 1..=1000 {
-            waiting += 1;
-            if Batching::is_worth_a_turn(waiting, in_flight) {
-                (waiting, in_flight) = (0, in_flight + waiting);
-            }
-            assert_eq!(waiting + in_flight, clients);
-            assert!(waiting < QUEUED_PER_IN_FLIGHT * in_flight, "{waiting} wait for {in_flight}");
-            assert!(waiting == 0 || in_flight >= UNBATCHED_MAX, "{waiting} wait for {in_flight}");
-        }
+        assert_eq!(turn_length(256, 900_000, 1000, true), 3);
+        assert_eq!(turn_length(256, 0, 1000, false), 9);
+        assert_eq!(turn_length(256, 20_000, 1000, false), 21);
+        assert_eq!(turn_length(256, 900_000, 1000, false), 41);
     }
 }

@@ -6,8 +6,6 @@
 //! When a command is lost, every later one in flight was built on it and will fail as well. So the queue is *blocked*:
 //! no request runs until every command in flight has its outcome. Then the overlay is dropped, and the failed requests
 //! run again. They keep their order, which the calls of one request rely on.
-//!
-//! [`Batching`] decides when the waiting requests are worth a turn.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -22,14 +20,13 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::QUEUE_REQUESTS_MAX;
-use super::batching::{Batching, TurnSoFar};
 use super::pool::credit::Credit;
 use super::request::{QueuedRequest, Unconfirmed};
 use super::shedding::Shedding;
 use super::waiting::{BucketOrder, Class};
 
 /// Commands of one bucket that may be in flight.
-const IN_FLIGHT_MAX: usize = 2048;
+pub(super) const IN_FLIGHT_MAX: usize = 2048;
 /// The same while callers leave and commits take over [`SLOW_COMMIT`]. The wait would otherwise move from the queue into the log.
 const IN_FLIGHT_THROTTLED: usize = 256;
 const SLOW_COMMIT: Duration = Duration::from_millis(400);
@@ -73,7 +70,6 @@ struct Inner {
     removed: bool,
     /// True while the queue waits in the pool, or a thread has it.
     scheduled: bool,
-    batching: Batching,
 }
 
 /// A proposed command without an outcome.
@@ -174,6 +170,11 @@ impl BucketQueue {
         inner.waiting.len() + inner.in_flight.len()
     }
 
+    /// Returns true if no request waits, is in flight or is being loaded.
+    pub(super) fn is_empty(&self) -> bool {
+        self.inner.lock().is_empty()
+    }
+
     /// Marks a queue that holds nothing as removed, and returns true if it is marked. A task that still holds the queue
     /// does no harm: the queue is not scheduled, and takes no request.
     pub(super) fn mark_removed(&self) -> bool {
@@ -218,7 +219,6 @@ impl BucketQueue {
             inner.overlay = Overlay::default();
         }
         inner.runs += 1;
-        inner.batching.note_run();
         queued.run = inner.runs;
         queued.begun = now;
         Taken::Request(queued, std::mem::take(&mut inner.overlay))
@@ -368,30 +368,12 @@ impl BucketQueue {
         committed
     }
 
-    /// Notes how long a turn's requests have taken.
-    pub(super) fn note_turn(&self, turn: &TurnSoFar) {
-        self.inner.lock().batching.note_turn(turn);
-    }
-
     /// Ends a turn.
     pub(super) fn end_turn(&self) -> NextStep {
         let mut inner = self.inner.lock();
         inner.scheduled = false;
         inner.waiting.end_turn(Instant::now());
         inner.next_step()
-    }
-
-    /// Returns true if new requests would be held back, and no timer limits that yet. The caller must then start one.
-    pub(super) fn needs_hold_timer(&self) -> bool {
-        let Inner { batching, in_flight, .. } = &mut *self.inner.lock();
-        batching.starts_hold_timer(in_flight.len())
-    }
-
-    /// Stops holding requests back if none has run since the timer's last call. That ends the timer, and returns whether
-    /// the queue must be scheduled.
-    pub(super) fn check_hold(&self) -> Option<bool> {
-        let mut inner = self.inner.lock();
-        inner.batching.ends_hold().then(|| inner.wants_turn())
     }
 
     /// Takes the outcome of a command: answers its request, or keeps it to run again.
@@ -463,18 +445,20 @@ impl Inner {
             && self.loading.len() < LOADING_MAX
     }
 
-    fn is_idle(&self) -> bool {
-        let holds_nothing = self.waiting.len() == 0
+    fn is_empty(&self) -> bool {
+        self.waiting.len() == 0
             && self.in_flight.is_empty()
             && self.failed.is_empty()
-            && self.loading.is_empty();
-        holds_nothing && !self.scheduled && !self.blocked
+            && self.loading.is_empty()
+    }
+
+    fn is_idle(&self) -> bool {
+        self.is_empty() && !self.scheduled && !self.blocked
     }
 
     /// Returns true if the queue must be scheduled now, and notes that it is.
     fn wants_turn(&mut self) -> bool {
-        let worth_it = self.batching.begins_turn(self.waiting.len(), self.in_flight.len());
-        let wants = !self.scheduled && !self.blocked && self.has_room() && worth_it;
+        let wants = !self.scheduled && !self.blocked && self.waiting.len() > 0 && self.has_room();
         self.scheduled |= wants;
         wants
     }

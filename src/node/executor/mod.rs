@@ -32,7 +32,7 @@
 //! | [`request`] | a queued request, and the way of its result to the caller |
 //! | [`response_queue`] | the responses of a caller who makes many calls at once |
 //! | [`bucket_queue`] | one bucket's requests: waiting, in flight, failed; what an outcome means for them |
-//! | [`batching`] | the rules that decide when a turn begins and ends |
+//! | [`batching`] | the rules that decide how long a turn is |
 //! | [`waiting`] | the order of every queue, also under overload |
 //! | [`shedding`] | the signs of overload, for health |
 //! | [`turn`] | one turn of a bucket on a thread: run its requests, propose what they wrote |

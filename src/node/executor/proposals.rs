@@ -103,7 +103,7 @@ impl TurnProposals {
         self.executor.proposer.propose(proposals);
         drop(held);
         for queue in earlier {
-            let next = self.executor.end_turn(&queue);
+            let next = queue.end_turn();
             self.executor.take_next_step(queue, &next);
         }
     }

@@ -17,11 +17,11 @@ use kvdb_core::mutant::{self, Mutant};
 use kvdb_engine::eval::{self, CallResult, Context, Evaluation, Output, Wake, Written};
 use kvdb_engine::script::{Entropy, Vm, Watchdog};
 use kvdb_replica::raft::{Proposal, ProposalOutcome};
-use kvdb_replica::storage::memory_only;
+use kvdb_replica::storage::{DiskSpeed, memory_only};
 
 use super::Executor;
-use super::batching::{Batching, HOLD_TIME, TURN_REQUESTS_ALONE, TurnSoFar};
-use super::bucket_queue::{BucketQueue, NextStep, Taken};
+use super::batching::Batching;
+use super::bucket_queue::{BucketQueue, IN_FLIGHT_MAX, NextStep, Taken};
 use super::pool::stopwatch::Stopwatch;
 use super::pool::{Lane, threads};
 use super::proposals::TurnProposals;
@@ -55,12 +55,9 @@ pub(super) fn run_turns(executor: &Arc<Executor>, lane: Lane) {
                 break;
             };
             proposals.end_later(std::mem::replace(&mut queue, next));
-            if Batching::is_busy(queue.load()) {
-                proposals.send();
-            }
         }
         proposals.send();
-        match executor.end_turn(&queue) {
+        match queue.end_turn() {
             NextStep { schedule: true, pause: false, .. } if lane.get() == Lane::Fast => {
                 executor.pool.reschedule(queue)
             }
@@ -70,14 +67,6 @@ pub(super) fn run_turns(executor: &Arc<Executor>, lane: Lane) {
 }
 
 impl Executor {
-    /// Ends a turn whose proposals are sent.
-    pub(super) fn end_turn(self: &Arc<Self>, queue: &Arc<BucketQueue>) -> NextStep {
-        if self.is_distant.load(Ordering::Relaxed) && queue.needs_hold_timer() {
-            self.runtime.spawn(limit_hold(Arc::clone(self), Arc::clone(queue)));
-        }
-        queue.end_turn()
-    }
-
     /// Does what a queue asks for after an outcome or a turn.
     pub(super) fn take_next_step(self: &Arc<Self>, queue: Arc<BucketQueue>, next: &NextStep) {
         if next.remove {
@@ -94,19 +83,6 @@ impl Executor {
             tokio::time::sleep(REFUSED_PAUSE).await;
             executor.pool.schedule(queue);
         });
-    }
-}
-
-/// Limits the time for which a queue holds requests back to batch them. They would otherwise wait for a commit, which across
-/// regions adds a round trip.
-async fn limit_hold(executor: Arc<Executor>, queue: Arc<BucketQueue>) {
-    loop {
-        tokio::time::sleep(HOLD_TIME).await;
-        match queue.check_hold() {
-            Some(true) => return executor.pool.schedule(queue),
-            Some(false) => return,
-            None => {}
-        }
     }
 }
 
@@ -135,9 +111,9 @@ impl Turn<'_> {
             return Ended::Here;
         };
         let mut snapshot = None;
-        let mut so_far = TurnSoFar::default();
+        let mut batching = Batching::begin_turn();
         let mut now = begun;
-        for number in 1..=TURN_REQUESTS_ALONE {
+        for _ in 0..Batching::turn_requests(self.queue.load().min(IN_FLIGHT_MAX)) {
             let accepts = |queued: &_| self.is_for_this_lane(queued);
             let (queued, overlay) =
                 match self.queue.take(term, now, &self.executor.shedding, accepts) {
@@ -154,16 +130,14 @@ impl Turn<'_> {
                 // Deletions of buckets change the directory too, and do not go through its queue.
                 snapshot = None;
             }
-            let patience = Batching::add_to_turn(&mut so_far, now - queued.arrived);
+            let patience = batching.add_to_turn(now - queued.arrived);
             self.proposals.begin_run(patience);
             self.run_request(term, queued, overlay, &mut snapshot);
             now = Instant::now();
-            so_far.elapsed = now - begun;
-            if Batching::ends_turn(&so_far, number, || self.others_wait()) {
+            if batching.ends_turn(now - begun, || self.others_wait()) {
                 break;
             }
         }
-        self.queue.note_turn(&so_far);
         Ended::Here
     }
 
@@ -172,6 +146,14 @@ impl Turn<'_> {
         self.lane.get() != Lane::Fast
             || self.proposals.has_earlier_turns()
             || self.executor.pool.has_ready_bucket()
+    }
+
+    /// Returns true if the next request should read the disk on this thread. A rehearsal takes about as long as a read of a fast disk,
+    /// and gains nothing while no other request could run meanwhile.
+    fn waits_for_disk(&self) -> bool {
+        self.executor.state.disk_speed() == DiskSpeed::Fast
+            && self.queue.is_empty()
+            && !self.others_wait()
     }
 
     /// Returns true if this thread's lane runs such a request.
@@ -231,6 +213,7 @@ impl Turn<'_> {
         let bucket = self.queue.bucket;
         let stopwatch =
             Rc::new(Stopwatch::start(self.proposals, &self.lane, self.queue.credit.get()));
+        let may_prefetch = queued.may_prefetch && !self.waits_for_disk();
         let mut context = Context {
             request: &queued.request,
             bucket,
@@ -247,7 +230,7 @@ impl Turn<'_> {
         queued.reach(Stage::Begun);
         let evaluate = || eval::evaluate(&mut context, overlay);
         let (evaluation, has_missed) =
-            if queued.may_prefetch { memory_only(evaluate) } else { (evaluate(), false) };
+            if may_prefetch { memory_only(evaluate) } else { (evaluate(), false) };
         if has_missed {
             self.queue.return_overlay(evaluation.overlay);
             return prefetch::submit(executor, self.queue, queued);
@@ -329,7 +312,7 @@ impl Turn<'_> {
         else {
             return;
         };
-        // Across regions, waiting for the commits of other buckets would add a long round trip.
+        // At a distance, waiting for the commits of other buckets would add a long round trip.
         let holds_others = is_first && !self.executor.is_distant.load(Ordering::Relaxed);
         if holds_others {
             self.executor.pool.begin_commit();

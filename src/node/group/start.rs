@@ -28,8 +28,6 @@ use super::{Group, Inner, NodeContext, READ_INDEX};
 use crate::config::{Config, Task, available_memory};
 use crate::executor::{self, Executor, Fetcher, Readers};
 
-/// Scripts that may run for long at the same time.
-const SLOW_SCRIPTS_MAX: usize = 8;
 /// Running time from which on a script counts as slow.
 const SLOW_AFTER: Duration = Duration::from_millis(5);
 /// Election timeouts without an answer of a quorum after which a leader takes no more calls.
@@ -249,7 +247,7 @@ fn timing(config: &Config) -> Timing {
 fn settings(config: &Config, host: &NodeContext, fetcher: Fetcher) -> executor::Settings {
     executor::Settings {
         threads: config.executor_threads,
-        slow_max: SLOW_SCRIPTS_MAX,
+        slow_max: config.slow_scripts_max(),
         slow_after: SLOW_AFTER,
         features: executor::FeatureSettings { hash_cost: host.hash_cost, fetcher },
         limits: eval::Limits {

@@ -113,18 +113,11 @@ fn a_request_that_a_thread_does_not_accept_stays_first() {
 }
 
 #[test]
-fn a_held_request_runs_once_the_timer_sees_no_other_run() {
-    assert!(!in_flight(7).0.needs_hold_timer());
-    let (queue, _answers) = in_flight(8);
-    assert!(queue.needs_hold_timer() && !queue.needs_hold_timer());
-    let ((first, _first), (held, _held), (next, _next)) = (queued(), queued(), queued());
-    enqueue(&queue, first);
-    run(&queue, 8);
-    assert_eq!((queue.end_turn(), enqueue(&queue, held)), (NOTHING, false));
-    assert_eq!([queue.check_hold(), queue.check_hold()], [None, Some(true)]);
-    run(&queue, 9);
-    assert_eq!((queue.end_turn(), enqueue(&queue, next)), (NOTHING, false));
-    assert!(queue.needs_hold_timer());
+fn a_request_waits_for_no_commit_until_the_limit_of_those_in_flight() {
+    for (commands, is_scheduled) in [(1, true), (100, true), (IN_FLIGHT_MAX as u64, false)] {
+        let ((queue, _answers), (next, _answer)) = (in_flight(commands), queued());
+        assert_eq!((queue.end_turn(), enqueue(&queue, next)), (NOTHING, is_scheduled));
+    }
 }
 
 #[test]

@@ -330,7 +330,7 @@ impl Pool {
 }
 
 fn wake_if_worth_it(mut lanes: MutexGuard<'_, Lanes>) {
-    if Batching::is_worth_a_turn(lanes.ready.len(), lanes.committing)
+    if Batching::is_worth_a_thread(lanes.ready.len(), lanes.committing)
         && let Some(thread) = lanes.fast_waiting.pop()
     {
         drop(lanes);
@@ -464,7 +464,7 @@ mod tests {
     #[test]
     fn ready_buckets_wait_only_beside_many_commits_and_only_until_those_end() {
         for (committing, ready, commits_waited) in
-            [(0, 1, 0), (7, 1, 0), (8, 1, 1), (8, 24, 0), (20, 1, 13), (20, 30, 10)]
+            [(0, 1, 0), (7, 1, 0), (8, 1, 1), (8, 8, 0), (20, 1, 13), (20, 15, 5)]
         {
             let pool = Pool::new(1, 1);
             pool.lanes.lock().fast_waiting.push(std::thread::current());

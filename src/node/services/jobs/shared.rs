@@ -13,8 +13,8 @@ use crate::executor::{Counted, OpenSends};
 
 /// Maximum steps of scripts in the executor, over all buckets: an eighth of its room.
 const STEPS_MAX: usize = 4096;
-/// Maximum places that jobs take in the slow lane.
-const SLOW_MAX: usize = 2;
+/// Jobs may take one in so many places of the slow lane.
+const SLOW_SHARE: usize = 4;
 /// Maximum open requests. As many more are reserved for endpoints that have none open, and again for buckets that have none,
 /// so that hanging ones block no other.
 const SENDS_MAX: usize = 256;
@@ -40,7 +40,7 @@ impl Shared {
             is_on: config.jobs == Toggle::On,
             per_second: config.bucket_jobs_per_second,
             steps: Semaphore::new(STEPS_MAX),
-            slow: Semaphore::new(SLOW_MAX),
+            slow: Semaphore::new(config.slow_scripts_max() / SLOW_SHARE),
             sends: std::array::from_fn(|_| Arc::new(Semaphore::new(SENDS_MAX))),
             figures: Mutex::default(),
         }

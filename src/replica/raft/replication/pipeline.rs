@@ -23,6 +23,10 @@ pub(super) const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 const BYTES_PER_SECOND_MIN: u64 = 64 << 10;
 /// Maximum requests without a response. Beyond it, new entries collect into larger requests, which a slow follower needs.
 const IN_FLIGHT_MAX: usize = 256;
+/// With more requests in flight, the next one collects entries for [`SPACING`]. A request for each write would fill the window early
+/// in a long round trip: at 200 ms, that adds 60 ms to the 99th percentile of 4,000 writes a second.
+const UNSPACED_MAX: usize = IN_FLIGHT_MAX / 4;
+const SPACING: Duration = Duration::from_millis(2);
 
 type Request = AppendEntriesRequest<TypeConfig>;
 
@@ -35,6 +39,9 @@ pub(super) fn pipeline(
 ) -> (impl Stream<Item = Request> + Send + Unpin, InFlight) {
     let (sent, in_flight) = mpsc::channel(IN_FLIGHT_MAX);
     let requests = stream::unfold((input, sent), |(mut input, sent)| async move {
+        if IN_FLIGHT_MAX - sent.capacity() > UNSPACED_MAX {
+            tokio::time::sleep(SPACING).await;
+        }
         let slot = sent.reserve_owned().await.ok()?;
         let request = input.next().await?;
         let bytes = request.entries.iter().map(entry_bytes).sum::<usize>() as u64;
@@ -70,8 +77,6 @@ impl InFlight {
 
 #[cfg(test)]
 mod tests {
-    use futures::FutureExt;
-
     use super::*;
     use crate::peer::frame;
     use crate::raft::testing::append;
@@ -103,11 +108,22 @@ mod tests {
         assert_eq!(send(8 << 20, 60).await, (vec![true; 3], true));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
+    async fn only_requests_behind_many_others_are_spaced_so_that_the_window_lasts_a_long_round_trip()
+     {
+        let (mut requests, _in_flight) = pipeline(stream::repeat(append(0, 1)));
+        let began = tokio::time::Instant::now();
+        requests.by_ref().take(UNSPACED_MAX).count().await;
+        assert_eq!(began.elapsed(), Duration::ZERO);
+        requests.by_ref().take(IN_FLIGHT_MAX - UNSPACED_MAX).count().await;
+        assert!((300..600).contains(&began.elapsed().as_millis()), "{:?}", began.elapsed());
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn requests_in_flight_are_limited_and_end_with_their_reader() {
         let (mut requests, in_flight) = pipeline(stream::repeat(append(0, 1)));
         assert_eq!(requests.by_ref().take(IN_FLIGHT_MAX).count().await, IN_FLIGHT_MAX);
-        assert!(tokio::task::unconstrained(requests.next()).now_or_never().is_none());
+        assert!(tokio::time::timeout(APPEND_TIMEOUT, requests.next()).await.is_err());
         drop(in_flight);
         assert!(requests.next().await.is_none());
     }
