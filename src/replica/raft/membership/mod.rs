@@ -91,7 +91,7 @@ impl RaftGroup {
     /// Has the membership take the new addresses of a member. openraft would let this replace a member by another node:
     /// the caller has reached this very member there.
     pub async fn set_addresses(&self, id: NodeId, peer: Peer) -> Result<()> {
-        if self.recorded_member(id)?.peer == peer {
+        if self.recorded_member(id)?.peer == peer && self.has_applied_members() {
             return Ok(());
         }
         let turn = self.begin_change().await?;
@@ -122,7 +122,7 @@ impl RaftGroup {
         id: NodeId,
         wait: Duration,
     ) -> Result<()> {
-        if self.member(id)?.voter && self.is_settled() {
+        if self.member(id)?.voter && self.is_settled() && self.has_applied_members() {
             return Ok(());
         }
         let (begin, turn) = (Instant::now(), self.begin_change().await?);
@@ -280,6 +280,12 @@ impl RaftGroup {
         membership.membership().get_joint_config().len() == 1
     }
 
+    /// Returns true if the newest membership is committed. Until then it can be lost, so a repeated change has not succeeded yet.
+    fn has_applied_members(&self) -> bool {
+        let newest = *self.raft.metrics().borrow_watched().membership_config.log_id();
+        newest.is_none_or(|id| id.index() <= *self.applied_index().borrow())
+    }
+
     /// Hands leadership over to a voter, and waits until somebody leads.
     pub async fn transfer_leader(&self, to: NodeId) -> Result<()> {
         if !self.member(to)?.voter {
@@ -354,5 +360,34 @@ fn rejected(error: ChangeError, may_be_proposed: bool) -> Error {
         }
         RaftError::APIError(error) => Error::Unknown(error.to_string()),
         RaftError::Fatal(error) => Error::Unknown(format!("this node stopped: {error}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::RaftLogReader;
+    use openraft::errors::ForwardToLeader;
+
+    use super::*;
+    use crate::raft::testing::append;
+
+    #[tokio::test]
+    async fn the_membership_of_a_sole_voter_follows_the_last_entry() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut log = LogStore::open(dir.path()).unwrap();
+        log.append(append(0, 3).entries, IOFlushed::noop()).await.unwrap();
+        let peer = Peer { peer_addr: String::new(), url: String::new(), instance: String::new() };
+        append_sole_voter(&log, 7, peer).await.unwrap();
+        let last = log.try_get_log_entries(1..).await.unwrap().pop().unwrap();
+        let EntryPayload::Membership(membership) = last.payload else { panic!("no membership") };
+        assert_eq!((last.log_id, Vec::from_iter(membership.voter_ids())), (log_id(1, 4), vec![7]));
+    }
+
+    #[test]
+    fn a_change_that_has_lost_its_leader_is_refused_only_if_nothing_was_proposed() {
+        let lost =
+            || RaftError::APIError(ClientWriteError::ForwardToLeader(ForwardToLeader::empty()));
+        assert_eq!(rejected(lost(), false), Error::NotLeader { leader: None });
+        assert!(matches!(rejected(lost(), true), Error::Unknown(_)));
     }
 }
