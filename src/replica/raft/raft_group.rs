@@ -68,7 +68,7 @@ pub struct RaftGroup {
     pub(super) pauses: watch::Sender<bool>,
     traffic: Arc<Traffic>,
     reads: Arc<ReadFlag>,
-    confirmations: Arc<Confirmations>,
+    pub(super) confirmations: Arc<Confirmations>,
     /// Shares read indexes: the index to read at, and the term.
     read_indexes: SharedQuery<(u64, u64)>,
     /// The last moment at which everything that was committed is known to be in this node's state.

@@ -21,7 +21,7 @@ type NameChange = (Option<PathBuf>, Option<(PathBuf, Option<usize>)>);
 #[derive(Clone, Debug, Default)]
 pub(in crate::raft) struct LossyDisk(Arc<Mutex<Contents>>);
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Contents {
     names: Names,
     synced_names: Names,
@@ -40,6 +40,22 @@ impl LossyDisk {
     /// Makes all changes and syncs fail after so many more, as if the process had ended there.
     pub(in crate::raft) fn stop_after(&self, steps: Option<usize>) {
         self.0.lock().steps_left = steps;
+    }
+
+    pub(in crate::raft) fn has_stopped(&self) -> bool {
+        self.0.lock().steps_left == Some(0)
+    }
+
+    /// Returns an independent disk with the same contents, as a snapshot of a volume has them.
+    pub(in crate::raft) fn copy(&self) -> Self {
+        LossyDisk(Arc::new(Mutex::new(self.0.lock().clone())))
+    }
+
+    /// Returns true if a file would still have these bytes after any power cut.
+    pub(in crate::raft) fn has_synced(&self, bytes: &[u8]) -> bool {
+        let disk = self.0.lock();
+        let mut files = disk.synced_names.values().rev().flatten();
+        files.any(|file| memchr::memmem::find(&disk.files[*file][1], bytes).is_some())
     }
 
     pub(in crate::raft) fn cut_power(&self, random: &mut Rng) {

@@ -65,6 +65,12 @@ impl Writer {
         self.shared.change(|log| log.take_batch(false))
     }
 
+    /// Does what the thread does after an error.
+    #[cfg(test)]
+    pub(in crate::raft) fn fail(&self, error: &Error) {
+        self.shared.fail(error);
+    }
+
     /// Makes a batch durable, reports that, and releases the segments that it has purged.
     pub(in crate::raft) fn commit(&mut self, mut batch: Batch) -> Result<()> {
         let shared = Arc::clone(&self.shared);

@@ -3,10 +3,15 @@
 //! Each node has a runtime with a paused clock, and one thread advances them in turn. That thread also delivers the messages and
 //! runs the logs' writers. Each seed gets a process, because tokio mixes a global counter into its random choices.
 
+mod clients;
 mod cluster;
 mod entropy;
+mod faults;
+mod incidents;
 mod network;
 mod observer;
+mod operator;
+mod rare;
 mod scenarios;
 
 use std::process::Command;
@@ -15,13 +20,17 @@ use std::time::{Duration, Instant};
 
 use kvdb_rows::mutant::{self, PLANTED};
 
-const MUTANTS: [&str; 6] = [
+use self::rare::Rare;
+
+const MUTANTS: [&str; 8] = [
     "ack-before-fsync",
     "vote-unsynced",
     "confirmation-reused",
     "confirmation-ignores-vote",
     "split-vote-waits",
     "silence-unchecked",
+    "divergence-ignored",
+    "joint-left",
 ];
 
 fn setting(name: &str) -> Option<u64> {
@@ -58,30 +67,26 @@ fn simulate(seed: u64, mutant: &str) -> Result<String, String> {
     Err(format!("{trace}{errors}to replay this: make simulate SEED={seed} MUTANT={mutant}"))
 }
 
-/// Runs seeds on all cores until one fails, or the seeds or the time are used up. Returns the numbers of seeds and faults.
+/// Runs seeds on all cores until one fails, or the seeds or the time are used up. Returns their traces.
 fn search(
     seeds: std::ops::Range<u64>,
     time: Duration,
     run: impl Fn(u64) -> Result<String, String> + Sync,
-) -> Result<(usize, usize), String> {
+) -> Result<Vec<String>, String> {
     let (next, begun) = (AtomicU64::new(seeds.start), Instant::now());
     let work = || {
         let own = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
         let own = own.take_while(|seed| *seed < seeds.end && begun.elapsed() < time);
-        let faults = own.map(|seed| run(seed).map(|trace| trace.matches("fault:").count()));
-        faults
+        own.map(&run)
             .collect::<Result<Vec<_>, _>>()
             .inspect_err(|_| next.store(seeds.end, Ordering::Relaxed))
     };
     std::thread::scope(|scope| {
         let cores = std::thread::available_parallelism().unwrap().get();
         let threads: Vec<_> = (0..cores).map(|_| scope.spawn(work)).collect();
-        let faults = threads
-            .into_iter()
-            .map(|own| own.join().unwrap())
-            .collect::<Result<Vec<_>, _>>()?
-            .concat();
-        Ok((faults.len(), faults.iter().sum()))
+        let traces: Result<Vec<_>, _> =
+            threads.into_iter().map(|own| own.join().unwrap()).collect();
+        Ok(traces?.concat())
     })
 }
 
@@ -95,9 +100,32 @@ fn twice(seed: u64) -> Result<String, String> {
     }
 }
 
+/// Prints how many seeds have reached each rare state, and returns the states that none has reached.
+fn report(traces: &[String]) -> Vec<Rare> {
+    let faults: usize = traces.iter().map(|trace| trace.matches("fault:").count()).sum();
+    println!(
+        "{} seeds with {faults} faults have passed, and so many have reached each state:",
+        traces.len()
+    );
+    let mut missed = Rare::all();
+    missed.retain(|state| {
+        let seeds = traces.iter().filter(|trace| trace.contains(&state.line())).count();
+        println!("{seeds:>7}  {state:?}");
+        seeds == 0
+    });
+    missed
+}
+
+/// Some of the seeds run twice, to show that a seed repeats.
+fn simulate_checked(seed: u64) -> Result<String, String> {
+    if seed.is_multiple_of(19) { twice(seed) } else { simulate(seed, "") }
+}
+
 #[test]
-fn fixed_seeds_pass_and_repeat_ci() {
-    search(0..20, Duration::MAX, twice).unwrap_or_else(|failure| panic!("{failure}"));
+fn fixed_seeds_pass_and_reach_every_rare_state_ci() {
+    let traces = search(0..72, Duration::MAX, simulate_checked)
+        .unwrap_or_else(|failure| panic!("{failure}"));
+    assert_eq!(report(&traces), []);
 }
 
 /// `make simulate`.
@@ -114,13 +142,11 @@ fn fresh_seeds_pass_solo_nightly() {
         Duration::from_mins(minutes.unwrap_or(3)),
     );
     println!("simulating for {time:?}, from seed {first}");
-    let run = |seed| {
-        if seed % 19 == 0 && mutant.is_empty() { twice(seed) } else { simulate(seed, &mutant) }
-    };
-    let (seeds, faults) =
+    let run =
+        |seed| if mutant.is_empty() { simulate_checked(seed) } else { simulate(seed, &mutant) };
+    let traces =
         search(first..u64::MAX / 2, time, run).unwrap_or_else(|failure| panic!("{failure}"));
-    println!("{seeds} seeds with {faults} faults have passed");
-    assert!(seeds > 0);
+    assert_eq!(report(&traces), [], "no seed has reached these states");
 }
 
 #[test]
@@ -130,7 +156,7 @@ fn planted_bugs_are_found_solo_nightly() {
             simulate(seed, mutant)
                 .inspect_err(|_| assert!(simulate(seed, "").is_ok(), "seed {seed} fails anyway"))
         };
-        let failure = search(0..500, Duration::MAX, run).expect_err(mutant);
+        let failure = search(0..500, Duration::MAX, run).map(drop).expect_err(mutant);
         println!("{}", failure.lines().last().unwrap());
     }
 }

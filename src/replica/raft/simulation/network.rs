@@ -47,6 +47,10 @@ pub(super) struct Wires {
     pub(super) blocks: BTreeSet<(NodeId, NodeId, Block)>,
     /// Machines without power, which do not even refuse connections.
     pub(super) off: BTreeSet<NodeId>,
+    /// The nodes that listen on another port than their ID, by that port.
+    pub(super) successors: BTreeMap<NodeId, NodeId>,
+    /// Each message takes this long, and up to `delay_max` longer.
+    pub(super) delay_min: u64,
     pub(super) delay_max: u64,
     pub(super) loss: f32,
     /// Depends on the time and the order of all messages.
@@ -58,7 +62,7 @@ pub(super) struct Wires {
 }
 
 impl Wires {
-    fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
+    pub(super) fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
         self.blocks.contains(&(from, to, Block::All))
             || self.off.contains(&from)
             || self.off.contains(&to)
@@ -72,7 +76,7 @@ impl Network {
     pub(super) fn deliver(&self, now: u64, random: &mut Rng) {
         let (mut net, mut waiting, mut ended) = (self.0.lock(), BTreeSet::new(), Vec::new());
         for (_, route, arrive) in std::mem::take(&mut net.sent) {
-            let due = now + random.u64(..=net.delay_max);
+            let due = now + net.delay_min + random.u64(..=net.delay_max);
             net.checksum = net.checksum.wrapping_mul(31).wrapping_add(now ^ route.request << 20);
             if random.f32() < net.loss {
                 net.broken.insert(route.request);
@@ -136,7 +140,7 @@ impl Drop for Pipe {
     }
 }
 
-/// A node's access to the network. Each node's port number is its ID.
+/// A node's access to the network. A node's port number is its ID, or that of the node that it has replaced.
 pub(super) struct Port(pub(super) Network, pub(super) NodeId);
 
 impl Link for Port {
@@ -177,6 +181,7 @@ impl Link for Port {
     fn refuses<'a>(&'a self, address: &'a [SocketAddr]) -> BoxFuture<'a, bool> {
         let (net, from, to) =
             (self.0.0.lock(), self.1, address.first().map_or(0, |own| own.port().into()));
+        let to = net.successors.get(&to).copied().unwrap_or(to);
         match net.blocks.contains(&(from, to, Block::Refused)) {
             false if to == 0 || net.is_cut(from, to) || net.is_cut(to, from) => pending().boxed(),
             is_refused => ready(is_refused || !net.servers.contains_key(&to)).boxed(),

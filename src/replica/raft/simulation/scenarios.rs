@@ -1,170 +1,105 @@
-//! The faults that a seed injects. Times are in milliseconds.
-
-use std::time::Duration;
+//! The scenario that a seed runs, and the recovery before and after it. Times are in milliseconds.
 
 use fastrand::Rng;
 
-use super::cluster::{Cluster, peer};
+use super::cluster::Cluster;
 use super::network::Block;
 use crate::peer::NodeId;
 
-const FAULTS: usize = 12;
 /// A healed cluster must commit, and all members must catch up, within this time. A request for a vote may hang for 10 s.
-const RECOVERY: u64 = 15_000;
+pub(super) const RECOVERY: u64 = 15_000;
 /// With this election timeout, only an early election finds a leader within half of it.
 const LONG_ELECTION: u64 = 10_000;
 
+/// The scenarios that random faults would hardly ever produce, or in which more must hold than under those.
+const INCIDENTS: [fn(&mut Cluster); 9] = [
+    Cluster::distant_reads,
+    Cluster::reads_at_new_leaders,
+    Cluster::half_of_the_voters,
+    Cluster::faulty_minority,
+    Cluster::lost_leader,
+    Cluster::guarded_changes,
+    Cluster::replaced_voter,
+    Cluster::forgetful_voters,
+    Cluster::rolled_back_leader,
+];
+
+/// The first incidents are about the reads of a distant cluster.
+const DISTANT_INCIDENTS: usize = 3;
+
+/// A quarter of the seeds tests early elections, a quarter has an incident, and the others have random faults.
 pub(super) fn run(seed: u64) {
-    let (mut random, tests_elections) = (Rng::with_seed(seed), seed.is_multiple_of(4));
-    let (size, is_distant) = (if random.u8(..3) == 0 { 5 } else { 3 }, random.bool());
+    let (mut random, case) = (Rng::with_seed(seed), seed / 4);
+    let tests_elections = seed.is_multiple_of(4);
+    let incident = (seed % 4 == 1).then_some(case as usize % INCIDENTS.len());
+    let (size, is_distant) = (
+        if random.u8(..3) == 0 { 5 } else { 3 },
+        random.bool() || incident.is_some_and(|number| number < DISTANT_INCIDENTS),
+    );
     let election_ms = if tests_elections { LONG_ELECTION } else { 800 };
     let mut cluster = Cluster { random, is_distant, election_ms, ..Cluster::default() };
     (1..=size).for_each(|id| cluster.start(id));
     cluster.run(10);
-    cluster.spawn(1, async move |group| {
-        group.found_cluster((1..=size).map(|id| (id, peer(id))).collect()).await.unwrap()
-    });
+    let voters = (1..=size).map(|id| (id, cluster.peer(id))).collect();
+    cluster.spawn(1, async move |group| group.found_cluster(voters).await.unwrap());
     cluster.recover();
-    if tests_elections {
-        cluster.early_election(seed / 4)
-    } else {
-        cluster.random_faults()
+    match incident {
+        Some(number) => INCIDENTS[number](&mut cluster),
+        None if tests_elections => cluster.early_election(case),
+        None => cluster.random_faults(),
     }
-    cluster.recover();
+    if !cluster.has_lost_history {
+        cluster.recover();
+    }
 }
 
 impl Cluster {
-    fn heal(&mut self) {
+    pub(super) fn heal(&mut self) {
         self.trace(format_args!("all faults end"));
         let mut net = self.network.0.lock();
-        (net.blocks, net.loss, net.delay_max) = Default::default();
+        (net.blocks, net.loss, net.delay_min, net.delay_max) = Default::default();
         drop(net);
         self.machines.values_mut().for_each(|own| (own.sync_max, own.paused_until) = (0, 0));
         self.ids().into_iter().for_each(|id| self.start(id));
     }
 
+    /// Returns true if a new write is acknowledged within a time.
+    pub(super) fn commits_within(&mut self, time: u64) -> bool {
+        let before = self.clients.writes;
+        self.load = self.load.max(0.05);
+        self.run_until(time, |own| {
+            own.clients.has_committed_after(before) && own.leader().is_some()
+        })
+    }
+
+    /// Waits until a new write is acknowledged, and returns the leader.
+    pub(super) fn wait_for_commit(&mut self) -> NodeId {
+        assert!(self.commits_within(RECOVERY), "a connected majority commits nothing");
+        self.leader().unwrap().1
+    }
+
     fn recover(&mut self) {
         self.heal();
-        let before = self.observer.writes;
-        self.load = 0.05;
-        let commits =
-            |own: &Self| own.observer.acknowledged.lock().values().next_back() > Some(&before);
-        assert!(self.run_until(RECOVERY, commits), "the healed cluster commits nothing");
+        self.wait_for_commit();
+        let reads = |own: &Self| own.clients.outcomes.lock().read_times.len();
+        let before = reads(self);
+        assert!(
+            self.run_until(RECOVERY, |own| reads(own) > before),
+            "the healed cluster confirms no read"
+        );
         self.load = 0.0;
+        let members = |own: &Self| Some(own.group(own.leader()?.1)?.members());
         let is_complete = |own: &Self| {
-            own.leader().is_some_and(|(_, id)| {
-                own.group(id).unwrap().members().iter().all(|member| own.has_all_writes(member.id))
+            members(own).is_some_and(|all| {
+                all.iter().all(|member| own.clients.has_all_writes(own.state(member.id)))
             })
         };
         assert!(self.run_until(RECOVERY, is_complete), "a member lacks an acknowledged write");
+        for id in self.ids() {
+            self.clients.check_rejected(self.state(id));
+            self.observer.check_term_changes(self.state(id));
+        }
         self.trace(format_args!("all members have all writes"));
-    }
-
-    fn block(&mut self, from: &[NodeId], to: &[NodeId], block: Block) {
-        self.trace(format_args!("fault: messages from {from:?} to {to:?} are blocked: {block:?}"));
-        self.network
-            .0
-            .lock()
-            .blocks
-            .extend(from.iter().flat_map(|from| to.iter().map(move |to| (*from, *to, block))));
-    }
-
-    /// Each seed has its own subset of the kinds of faults, since some hide the effects of others.
-    fn random_faults(&mut self) {
-        let kinds = Vec::from_iter((0..self.random.usize(2..8)).map(|_| self.random.u8(..11)));
-        self.load = [0.02, 0.05, 0.1][self.random.usize(..3)];
-        for _ in 0..FAULTS {
-            let time = [30, 300, 1500][self.random.usize(..3)];
-            let time = self.random.u64(time / 2..time);
-            self.run(time);
-            match self.random.u8(..3) {
-                0 => {
-                    self.heal();
-                    self.run(500);
-                }
-                1 => self.ids().into_iter().for_each(|id| self.start(id)),
-                _ => {}
-            }
-            let kind = *self.random.choice(&kinds).unwrap();
-            self.inject(kind);
-        }
-    }
-
-    fn inject(&mut self, kind: u8) {
-        let (all, mut random) = (self.ids(), self.random.fork());
-        let any = *random.choice(&all).unwrap();
-        let leader = self.leader().map_or(any, |(_, id)| id);
-        let victim = if random.bool() { leader } else { any };
-        let (some, rest): (Vec<_>, Vec<_>) =
-            all.iter().partition(|id| **id == victim || random.u8(..4) == 0);
-        match kind {
-            0 => self.crash(victim, random.bool()),
-            // Random crashes rarely meet a pending sync, and hardly ever a pending vote.
-            1 | 2 => {
-                if kind == 2 {
-                    self.crash(leader, false);
-                }
-                self.run_until(1000, |own| {
-                    own.syncing(kind == 2).len() > usize::from(any % 2 == 0)
-                });
-                let victims = if random.u8(..4) == 0 { all } else { self.syncing(kind == 2) };
-                victims.iter().for_each(|id| self.crash(*id, true));
-                victims.iter().for_each(|id| self.start(*id));
-            }
-            3 => [(&some, &rest), (&rest, &some)]
-                .into_iter()
-                .for_each(|(from, to)| self.block(from, to, Block::All)),
-            4 if random.bool() => self.block(&some, &rest, Block::All),
-            4 => self.block(&[any], &some, Block::All),
-            // The others may then elect a successor of which the leader does not hear.
-            5 => {
-                self.block(&all, &[leader], Block::Refused);
-                random.bool().then(|| self.block(&all, &[leader], Block::Streams));
-                (random.u8(..4) > 0).then(|| self.block(&[leader], &all, Block::Streams));
-            }
-            6 => {
-                let (loss, delay) = ([0.0, 0.01, 0.1][random.usize(..3)], random.u64(..200));
-                self.trace(format_args!(
-                    "fault: messages take up to {delay} ms, and {loss} of them are lost"
-                ));
-                let mut net = self.network.0.lock();
-                (net.loss, net.delay_max) = (loss, delay);
-            }
-            7 => {
-                let time = random.u64(..3000);
-                self.trace(format_args!("fault: node {victim} pauses for {time} ms"));
-                self.machine(victim).paused_until = self.now + time;
-            }
-            8 => self.slow_syncs(&some, [50, 300, 2000][random.usize(..3)]),
-            9 => {
-                let resigns = any != leader && random.bool();
-                self.trace(format_args!(
-                    "fault: node {leader} {} to node {any}",
-                    if resigns { "resigns" } else { "hands over" }
-                ));
-                self.spawn(leader, async move |group| {
-                    if resigns { group.resign(any).await } else { group.transfer_leader(any).await }
-                });
-            }
-            _ => {
-                self.trace(format_args!(
-                    "fault: node {leader} removes node {victim}, or adds the missing voter"
-                ));
-                self.spawn(leader, async move |group| {
-                    group.finish_change().await;
-                    let missing =
-                        all.into_iter().find(|id| !group.member(*id).is_ok_and(|own| own.voter));
-                    let Some(id) = missing else { return group.remove(victim).await };
-                    group.add_learner(id, peer(id)).await?;
-                    group.promote(id, Duration::from_secs(2)).await
-                });
-            }
-        }
-    }
-
-    fn slow_syncs(&mut self, ids: &[NodeId], time: u64) {
-        self.trace(format_args!("fault: the syncs of {ids:?} take up to {time} ms"));
-        ids.iter().for_each(|id| self.machine(*id).sync_max = time);
     }
 
     /// A leader whose process has ended must be replaced early, and one that only pauses must not.
