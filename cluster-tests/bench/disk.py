@@ -17,7 +17,8 @@ SHIM = Path(__file__).resolve().parents[1] / "shim/slow.c"
 
 def environment(folder: Path) -> dict[str, str]:
     """Builds the library that delays reads, and returns the variables with which a node loads it."""
-    subprocess.run(["/usr/bin/env", "cc", "-O1", "-shared", "-fPIC", "-o", folder / "slow.so", SHIM, "-ldl"], check=True)
+    command = ["cc", "-O1", "-shared", "-fPIC", "-o", str(folder / "slow.so"), str(SHIM), "-ldl"]
+    subprocess.run(command, check=True)
     (folder / "delays").write_bytes(bytes(32))
     return {"LD_PRELOAD": str(folder / "slow.so"), "KVDB_TEST_DELAYS": str(folder / "delays")}
 

@@ -39,7 +39,7 @@ const SINGLES_RESERVE: usize = 1024;
 /// Runs of a request before it is answered with the reason for its failures.
 const ATTEMPTS_MAX: u32 = 32;
 /// Requests of one bucket whose rows are being loaded. The others stay in the queue, where its limits apply.
-const LOADING_MAX: usize = 128;
+pub(super) const LOADING_MAX: usize = 128;
 
 /// The requests of one bucket. The lock is held to look and to move requests, never while one runs.
 pub(super) struct BucketQueue {
@@ -234,8 +234,9 @@ impl BucketQueue {
         }
     }
 
-    /// Keeps a request whose run has missed a row, and returns the requests to prefetch for. Call it within the turn.
-    pub(super) fn suspend(&self, mut queued: QueuedRequest) -> Vec<Request> {
+    /// Keeps a request whose run has missed a row, and returns the requests to prefetch for: itself, or so many lines of its
+    /// batch. Call it within the turn.
+    pub(super) fn suspend(&self, mut queued: QueuedRequest, lines: usize) -> Vec<Request> {
         let copy = |own: &mut QueuedRequest| {
             std::mem::take(&mut own.may_prefetch).then(|| Request::clone(&own.request))
         };
@@ -249,7 +250,7 @@ impl BucketQueue {
         inner
             .waiting
             .next_lines()
-            .take(LOADING_MAX)
+            .take(lines)
             .filter(|own| own.is_line())
             .filter_map(copy)
             .collect()

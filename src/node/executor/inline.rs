@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::Transaction;
 use kvdb_engine::script::{Limits, PreparedCall, Report, Vm, Watchdog};
-use kvdb_replica::storage::memory_only;
+use kvdb_replica::storage::{DiskSpeed, memory_only};
 
 use super::pool::time_limit::TimeLimit;
 
@@ -107,6 +107,7 @@ pub(super) fn attempt(limits: &Limits, call: &PreparedCall, txn: Transaction) ->
 /// Tries a call that has missed a row on a thread of the disk pool.
 pub(super) fn attempt_from_disk(
     vm: &mut Option<Vm>,
+    speed: DiskSpeed,
     limits: &Limits,
     call: &PreparedCall,
     txn: Transaction,
@@ -114,7 +115,7 @@ pub(super) fn attempt_from_disk(
     *vm = vm.take().or_else(|| Vm::new(limits.clone()).ok());
     let Some(vm) = vm else { return Attempt::Deferred(txn) };
     let (reads, begun) = (txn.reads, Instant::now());
-    let mut report = vm.run(call, txn, Rc::new(TimeLimit::for_disk_thread(limits)));
+    let mut report = vm.run(call, txn, Rc::new(TimeLimit::for_disk_thread(limits, speed)));
     if report.result.is_ok() {
         return Attempt::Done(report, begun.elapsed());
     }

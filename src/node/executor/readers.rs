@@ -16,6 +16,7 @@ use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::{BucketId, Transaction};
 use kvdb_engine::eval::{Run, Stats};
 use kvdb_engine::script::{self, PreparedCall, Report, Vm};
+use kvdb_replica::storage::State;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::disk_reads::DiskReads;
@@ -44,6 +45,7 @@ pub struct Readers {
     limits: script::Limits,
     stats: Arc<Stats>,
     disk_reads: Arc<DiskReads>,
+    state: Arc<State>,
 }
 
 struct QueuedRead {
@@ -62,6 +64,7 @@ impl Readers {
         limits: script::Limits,
         stats: Arc<Stats>,
         disk_reads: Arc<DiskReads>,
+        state: Arc<State>,
         shedding: Arc<Shedding>,
     ) -> Result<Arc<Self>> {
         let threads = threads.saturating_mul(THREADS_FACTOR).max(THREADS_MIN);
@@ -72,6 +75,7 @@ impl Readers {
             limits,
             stats,
             disk_reads,
+            state,
         });
         (0..THREADS_MIN).try_for_each(|_| readers.add_thread())?;
         Ok(readers)
@@ -100,7 +104,9 @@ impl Readers {
             let mut attempt = inline::attempt(&self.limits, &call, txn);
             if let Attempt::Missed(txn) = attempt {
                 let (bucket, limits, call) = (txn.bucket(), self.limits.clone(), call.clone());
-                let again = move |vm: &mut _| inline::attempt_from_disk(vm, &limits, &call, txn);
+                let speed = self.state.disk_speed();
+                let again =
+                    move |vm: &mut _| inline::attempt_from_disk(vm, speed, &limits, &call, txn);
                 attempt = self.disk_reads.run(bucket, again).boxed().await?;
             }
             match attempt {

@@ -77,6 +77,7 @@ impl Group {
             limits,
             Arc::clone(&script_stats),
             Arc::clone(executor.disk_reads()),
+            Arc::clone(&state),
             Arc::clone(executor.shedding()),
         )?;
         Ok(Group(Arc::new(Inner {

@@ -2,12 +2,13 @@
 //!
 //! A row that is in no cache of ours is usually in the kernel's, and then the read takes some microseconds. After a start, or with more
 //! data than memory, it comes from disk and blocks its thread. So [`DiskSpeed`] follows the average time for which such *misses* block.
-//! Hits of our own cache do not count, because the disk is no faster for them.
+//! A lookup that hits our own cache does not count, because the disk is no faster for it.
 //!
 //! On a busy machine a read also takes long because its thread waits for a core. So a read counts only if its thread has blocked.
 //! Finding that out costs a system call, and telling a miss from a hit costs a second lookup. Only the reads after a long one pay those.
 //!
-//! While misses block, work that runs in [`memory_only`] stops at its first miss. Its caller repeats it on a thread that may wait.
+//! While misses block, work that runs in [`memory_only`] stops at its first miss. Its caller repeats it on a thread that may wait. On a
+//! fast disk, work that has already run for longer than a miss takes waits instead, because repeating it would cost more.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,8 +27,6 @@ const READS: u64 = 32;
 const HANDOVER: Duration = Duration::from_micros(30);
 /// A local SSD is faster than this, and a volume on the network is slower.
 const FAST_MAX: Duration = Duration::from_micros(300);
-/// A read counts for at most this, so that a single one changes nothing.
-const SAMPLE_MAX: Duration = Duration::from_micros(900);
 /// The reads after a long one for which the kernel is asked.
 const WATCHED_READS: u64 = 64;
 
@@ -36,11 +35,14 @@ type Found<'db> = Result<Option<DBPinnableSlice<'db>>, rocksdb::Error>;
 thread_local! {
     /// Set during [`memory_only`], to true once a read has missed.
     static HAS_MISSED: Cell<Option<bool>> = const { Cell::new(None) };
+    /// The start of the last [`memory_only`].
+    static BEGUN: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
 /// Runs work whose reads fail instead of waiting for the disk. Also returns true if one has failed so. The result must then
 /// be discarded, even if the work has ignored the error.
 pub fn memory_only<T>(work: impl FnOnce() -> T) -> (T, bool) {
+    BEGUN.set(Some(Instant::now()));
     let outer = HAS_MISSED.replace(Some(false));
     (work(), HAS_MISSED.replace(outer) == Some(true))
 }
@@ -72,8 +74,12 @@ pub(super) struct ReadTime {
 }
 
 impl ReadTime {
+    fn average(&self) -> Duration {
+        Duration::from_nanos(self.nanoseconds.load(Ordering::Relaxed))
+    }
+
     pub(super) fn speed(&self) -> DiskSpeed {
-        match Duration::from_nanos(self.nanoseconds.load(Ordering::Relaxed)) {
+        match self.average() {
             average if average <= HANDOVER => DiskSpeed::Cached,
             average if average <= FAST_MAX => DiskSpeed::Fast,
             _ => DiskSpeed::Slow,
@@ -82,7 +88,14 @@ impl ReadTime {
 
     /// Returns true if this thread's reads must stay in memory.
     pub(super) fn forbids_disk(&self) -> bool {
-        HAS_MISSED.get().is_some() && self.speed() != DiskSpeed::Cached
+        HAS_MISSED.get().is_some()
+            && match self.speed() {
+                DiskSpeed::Cached => false,
+                DiskSpeed::Fast => {
+                    BEGUN.get().is_some_and(|begun| begun.elapsed() < self.average())
+                }
+                DiskSpeed::Slow => true,
+            }
     }
 
     /// Reads a row with `get`, and copies it out of the cache.
@@ -121,7 +134,9 @@ impl ReadTime {
         let (found, took) = (read(), begun.elapsed());
         if let Some(before) = blocked {
             let has_blocked = took > HANDOVER && times_blocked() > before;
-            self.note(if has_blocked { took.min(SAMPLE_MAX) } else { Duration::ZERO });
+            // A single read at most doubles the average, so it takes two to leave `Cached`.
+            let most = self.average().max(HANDOVER) * (READS as u32 - 2);
+            self.note(if has_blocked { took.min(most) } else { Duration::ZERO });
         }
         if took > HANDOVER {
             self.watched.store(WATCHED_READS, Ordering::Relaxed);
@@ -159,27 +174,47 @@ mod tests {
         let time = ReadTime::default();
         for _ in 0..5 {
             let begun = Instant::now();
-            time.timed(|| while begun.elapsed() < SAMPLE_MAX {});
+            time.timed(|| while begun.elapsed() < Duration::from_millis(1) {});
         }
         let after_each = [(); 2].map(|()| {
-            time.timed(|| std::thread::sleep(3 * SAMPLE_MAX));
-            memory_only(|| time.forbids_disk()).0
+            time.timed(|| std::thread::sleep(Duration::from_millis(3)));
+            time.speed()
         });
-        assert_eq!((after_each, time.forbids_disk()), ([false, true], false));
+        assert_eq!(after_each, [DiskSpeed::Cached, DiskSpeed::Fast]);
         (0..10).for_each(|_| time.timed(|| ()));
         assert_eq!(time.speed(), DiskSpeed::Fast);
         (0..100).for_each(|_| time.timed(|| ()));
         assert_eq!(time.speed(), DiskSpeed::Cached);
     }
 
+    fn disk(micros: u64) -> ReadTime {
+        let time = ReadTime::default();
+        (0..200).for_each(|_| time.note(Duration::from_micros(micros)));
+        time
+    }
+
+    #[test]
+    fn work_that_has_run_for_long_waits_for_a_fast_disk_and_never_for_a_slow_one() {
+        let stops = |micros, begun: Instant| {
+            let time = disk(micros);
+            assert!(!time.forbids_disk());
+            let work = || {
+                BEGUN.set(Some(begun));
+                time.forbids_disk()
+            };
+            memory_only(work).0
+        };
+        // A start in the future has no elapsed time, however busy the machine is.
+        let (new, old) =
+            (Instant::now() + Duration::from_secs(60), Instant::now() - Duration::from_millis(1));
+        assert_eq!([0, 100, 500].map(|micros| stops(micros, new)), [false, true, true]);
+        assert_eq!([0, 100, 500].map(|micros| stops(micros, old)), [false, false, true]);
+    }
+
     #[test]
     fn each_kind_of_disk_has_its_speed() {
         use DiskSpeed::{Cached, Fast, Slow};
-        let speed = |micros| {
-            let time = ReadTime::default();
-            (0..200).for_each(|_| time.note(Duration::from_micros(micros)));
-            time.speed()
-        };
+        let speed = |micros| disk(micros).speed();
         assert_eq!(
             [0, 25, 40, 100, 250, 350, 500].map(speed),
             [Cached, Cached, Fast, Fast, Fast, Slow, Slow]

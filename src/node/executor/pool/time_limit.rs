@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use kvdb_core::error::{Error, Result};
 use kvdb_engine::script::{Limits, Watchdog};
+use kvdb_replica::storage::DiskSpeed;
 
 use super::threads;
 
@@ -19,6 +20,8 @@ const WALL_MIN: Duration = Duration::from_secs(8);
 
 /// The CPU time of a script on a thread of the disk pool. Those threads are many, and must not take all cores.
 const DISK_THREAD_MS: u64 = 50;
+/// The same on a fast disk. A script that computes for longer gains little there, and would hold up the reads of single keys.
+const FAST_DISK_THREAD_MS: u64 = 1;
 
 /// The clocks of one call, on the thread that runs it.
 pub(crate) struct TimeLimit {
@@ -38,8 +41,9 @@ impl TimeLimit {
         }
     }
 
-    pub(crate) fn for_disk_thread(limits: &Limits) -> Self {
-        Self::start(&Limits { time_ms: limits.time_ms.min(DISK_THREAD_MS), ..limits.clone() })
+    pub(crate) fn for_disk_thread(limits: &Limits, speed: DiskSpeed) -> Self {
+        let most = if speed == DiskSpeed::Slow { DISK_THREAD_MS } else { FAST_DISK_THREAD_MS };
+        Self::start(&Limits { time_ms: limits.time_ms.min(most), ..limits.clone() })
     }
 
     /// The time since the call began.

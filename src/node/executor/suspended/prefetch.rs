@@ -12,9 +12,11 @@ use std::sync::Arc;
 use kvdb_core::kv::{BucketId, CommandId, store};
 use kvdb_engine::eval::{self, Context, Request};
 use kvdb_engine::script::Vm;
+use kvdb_replica::storage::DiskSpeed;
 
 use crate::executor::Executor;
-use crate::executor::bucket_queue::BucketQueue;
+use crate::executor::bucket_queue::{BucketQueue, LOADING_MAX};
+use crate::executor::disk_reads::THREADS;
 use crate::executor::pool::time_limit::TimeLimit;
 use crate::executor::request::QueuedRequest;
 
@@ -25,7 +27,9 @@ pub(in crate::executor) fn submit(
     queued: QueuedRequest,
 ) {
     let run = queued.run;
-    for request in queue.suspend(queued) {
+    // Most lines may have their rows already. On a fast disk, prefetching all would cost more than the few misses do.
+    let lines = if executor.state.disk_speed() == DiskSpeed::Slow { LOADING_MAX } else { THREADS };
+    for request in queue.suspend(queued, lines) {
         let (own_executor, own_queue) = (Arc::clone(executor), Arc::clone(queue));
         let task = move |vm: &mut _| {
             prefetch(&own_executor, own_queue.bucket, &request, vm);
@@ -57,6 +61,6 @@ fn prefetch(executor: &Executor, bucket: BucketId, request: &Request, vm: &mut O
         limits,
         stats: &executor.stats,
         vm,
-        watchdog: Rc::new(TimeLimit::for_disk_thread(&limits.script)),
+        watchdog: Rc::new(TimeLimit::for_disk_thread(&limits.script, executor.state.disk_speed())),
     });
 }
