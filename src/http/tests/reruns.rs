@@ -147,3 +147,19 @@ async fn a_fetch_with_a_new_token_is_sent_once_in_a_busy_bucket() {
         "200 1"
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_call_that_has_fetched_finishes_although_its_client_has_left() {
+    let mut world = World::start("kvdb.fetch('p', {}) kvdb.set('spent', 'yes')").await;
+    let call = world.call("k");
+    let (_, release) = world.sent.recv().await.unwrap();
+    call.abort();
+    assert!(call.await.is_err());
+    drop(release);
+    let written = async {
+        while world.edge.send("GET /b/spent", &[apps::OWNER], "").await.body != "yes" {
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(10), written).await.unwrap();
+}

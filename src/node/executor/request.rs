@@ -242,3 +242,117 @@ impl Unconfirmed {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+    use kvdb_core::kv::coordination::{Action, Call};
+    use kvdb_core::kv::{BucketId, Credential, Response, ScriptName};
+    use kvdb_engine::eval::{BucketRequest, Maintenance};
+    use kvdb_engine::script::{HashCost, ScriptCall};
+
+    use super::*;
+    use crate::executor::{OpenSends, ResponseQueue};
+
+    fn script() -> QueuedRequest {
+        let call = ScriptCall::new(
+            ScriptName::parse("s").unwrap(),
+            Default::default(),
+            Default::default(),
+        );
+        QueuedRequest::of(BucketRequest::Run(call, Credential::NONE)).0
+    }
+
+    fn coordinate(action: Action) -> (QueuedRequest, oneshot::Receiver<CallResult>) {
+        QueuedRequest::of(BucketRequest::Coordinate(
+            Call { action, arguments: Vec::new() },
+            Credential::NONE,
+        ))
+    }
+
+    fn not_leader() -> Error {
+        Error::NotLeader { leader: None }
+    }
+
+    #[test]
+    fn a_read_is_released_only_by_a_read_index_of_the_term_in_which_it_ran() {
+        let cut_off = Error::NoLeader("no quorum".to_owned());
+        for (confirmed, expected) in
+            [(Ok(7), Ok(200)), (Ok(8), Err(not_leader())), (Err(cut_off.clone()), Err(cut_off))]
+        {
+            let (queued, mut answer) = coordinate(Action::Push);
+            Unconfirmed { term: 7, queued, answer: Ok(Response::text("")) }.release(&confirmed);
+            let answer = answer.try_recv().unwrap();
+            assert_eq!(answer.map(|own| own.status).map_err(|failure| failure.error), expected);
+        }
+    }
+
+    #[test]
+    fn only_new_routine_calls_may_be_rejected_under_overload() {
+        let mut hashed = script();
+        hashed.request.idempotency_key = IdempotencyKey::new(b"k", [0; 32], &Credential::NONE).ok();
+        hashed.request.compute_hashes(None, HashCost::Lowest).unwrap();
+        let _counted = OpenSends::default().begin(BucketId(1)).unwrap();
+        let fetching = Some(Box::new(Fetching { _counted, waited: Duration::ZERO, claim: None }));
+        let maintenance = QueuedRequest::of(BucketRequest::Maintenance(Maintenance::ResetTime)).0;
+        for exempt in [
+            hashed,
+            QueuedRequest { fetching, ..script() },
+            coordinate(Action::Renew).0,
+            maintenance,
+        ] {
+            assert_eq!(exempt.class(), Class::Exempt);
+        }
+        assert_eq!([script().class(), coordinate(Action::Push).0.class()], [Class::Single; 2]);
+        let (batch, step) =
+            (ResponseQueue::default(), Reply::Step(oneshot::channel().0, StepResult::Skipped));
+        let line = QueuedRequest { reply: Reply::InOrder(batch.add()), ..script() };
+        assert!(matches!(line.class(), Class::Line(1..)));
+        assert_eq!(QueuedRequest { reply: step, ..script() }.class(), Class::Line(0));
+    }
+
+    #[test]
+    fn a_caller_that_leaves_is_noticed() {
+        let (mut queued, answer) = coordinate(Action::Push);
+        let signs = |own: &mut QueuedRequest| {
+            let is_closed = own.reply.closed().now_or_never().is_some();
+            [is_closed, Waiter::has_left(own), own.is_abandoned(), !own.reply.may_begin()]
+        };
+        assert_eq!(signs(&mut queued), [false; 4]);
+        drop(answer);
+        assert_eq!(signs(&mut queued), [true; 4]);
+    }
+
+    #[test]
+    fn a_step_gets_the_result_of_its_last_run() {
+        let (caller, mut result) = oneshot::channel();
+        let mut reply = Reply::Step(caller, StepResult::Skipped);
+        reply.note_run(&Output::Read(Ok(Response::default())), StepResult::More);
+        reply.send(Ok(Response::default()));
+        assert_eq!(result.try_recv(), Ok(Ok(StepResult::More)));
+    }
+
+    #[test]
+    fn no_line_begins_behind_responses_that_fill_the_memory_of_its_batch() {
+        let batch = ResponseQueue::default();
+        let [mut first, second] = [(); 2].map(|()| Reply::InOrder(batch.add()));
+        assert!(second.may_begin());
+        first.note_run(&Output::Read(Ok(Response::text("x".repeat(5 << 20)))), StepResult::Skipped);
+        assert!(!second.may_begin());
+    }
+
+    #[test]
+    fn a_line_is_never_given_up_because_its_batch_looks_at_the_time() {
+        let batch = ResponseQueue::default();
+        let mut line = QueuedRequest { reply: Reply::InOrder(batch.add()), ..script() };
+        line.give_up(1, "too long");
+        assert!(line.is_line());
+    }
+
+    #[test]
+    fn a_script_is_known_as_slow_by_its_name() {
+        let trigger = QueuedRequest::of(BucketRequest::Maintenance(Maintenance::ResetTime)).0;
+        let requests = [script(), trigger, coordinate(Action::Push).0];
+        assert_eq!(requests.each_ref().map(QueuedRequest::slow_name), [Some("s"), Some(""), None]);
+    }
+}

@@ -126,10 +126,6 @@ impl Turn<'_> {
                     }
                     Taken::NotAccepted | Taken::Nothing => break,
                 };
-            if self.queue.bucket == DIRECTORY || overlay.is_placing() {
-                // Deletions of buckets change the directory too, and do not go through its queue.
-                snapshot = None;
-            }
             let patience = batching.add_to_turn(now - queued.arrived);
             self.proposals.begin_run(patience);
             self.run_request(term, queued, overlay, &mut snapshot);
@@ -187,6 +183,10 @@ impl Turn<'_> {
         mut overlay: Overlay,
         snapshot: &mut Option<TurnSnapshot>,
     ) {
+        if self.queue.bucket == DIRECTORY || overlay.is_placing() {
+            // Deletions of buckets change the directory too, and do not go through its queue.
+            *snapshot = None;
+        }
         if snapshot.is_some() {
             // Only from the second request on: a turn with one request would fill the cache in vain.
             overlay.caches.share_between_calls();
@@ -375,3 +375,6 @@ fn confirm(executor: &Executor, unconfirmed: Unconfirmed) {
         refused.0.queued.respond(Err(gone.into()));
     }
 }
+
+#[cfg(test)]
+mod tests;

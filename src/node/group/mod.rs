@@ -158,7 +158,7 @@ impl Group {
         &self.0.host
     }
 
-    pub(crate) fn executor(&self) -> &Executor {
+    pub(crate) fn executor(&self) -> &Arc<Executor> {
         &self.0.executor
     }
 

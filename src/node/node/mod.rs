@@ -30,7 +30,7 @@ mod stall;
 mod start;
 mod status;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod tickets;
 mod version;
 mod voting;

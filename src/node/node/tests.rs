@@ -70,7 +70,7 @@ async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-async fn start(dir: &TempDir, size: u64) -> Vec<Node> {
+pub(crate) async fn start(dir: &TempDir, size: u64) -> Vec<Node> {
     let right: Vec<_> = (0..size).map(|_| WallClock::default()).collect();
     start_with_clocks(dir, &right).await
 }
@@ -100,7 +100,7 @@ fn operation(operation: Operation) -> BucketRequest {
     BucketRequest::Operation(operation, Credential::NONE, None)
 }
 
-fn set(name: &str, value: &str) -> BucketRequest {
+pub(crate) fn set(name: &str, value: &str) -> BucketRequest {
     operation(Operation::Set {
         key: key(name),
         value: value.to_owned().into(),

@@ -149,6 +149,47 @@ mod tests {
         }
     }
 
+    #[tokio::test]
+    async fn another_command_under_a_known_id_is_evidence_unless_its_sender_was_replaced() {
+        use openraft::storage::RaftLogStorage;
+
+        use crate::raft::testing::append;
+        use crate::raft::types::{self, EntryPayload, IOFlushed};
+
+        let request = |command: u8| {
+            let mut request = append(0, 1);
+            request.entries[0].payload = EntryPayload::Normal(vec![command].into());
+            request
+        };
+        for (own_term, command, is_evidence) in [(1, 0, false), (1, 1, true), (2, 1, false)] {
+            let dir = tempfile::tempdir().unwrap();
+            let mut log = LogStore::open(dir.path()).unwrap();
+            log.save_vote(&types::Vote::new_committed(own_term, 1)).await.unwrap();
+            log.append(request(0).entries, IOFlushed::noop()).await.unwrap();
+            let node = Divergence::default();
+            node.compare_commands(&request(command).into(), &log).unwrap();
+            assert_eq!(node.found.borrow().is_some(), is_evidence, "{own_term} {command}");
+        }
+    }
+
+    #[test]
+    fn a_state_keeps_the_newest_changes_of_term() {
+        use kvdb_rows::kv::{DIRECTORY, Row, memory::MemoryStore};
+
+        let mut state = MemoryStore::default();
+        state.put(
+            Row::cluster_version().encode(DIRECTORY),
+            version::TERM_CHANGES.to_string().into(),
+        );
+        let ids = Vec::from_iter(
+            (0..2 * CHANGES_MAX as u64 + 2).map(|index| LogId { term: index.div_ceil(2), index }),
+        );
+        let (earlier, last) = ids.split_last_chunk().unwrap();
+        state.put(TERM_CHANGES.to_vec(), encoding::encode_as(LAYOUT, &earlier).unwrap().into());
+        record_term_change(&mut state, *last).unwrap();
+        assert_eq!(term_changes(&state).unwrap(), ids[2..]);
+    }
+
     #[test]
     fn the_changes_of_term_reveal_exactly_the_entries_that_a_log_lacks() {
         let mut random = fastrand::Rng::with_seed(1);

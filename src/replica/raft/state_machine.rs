@@ -448,32 +448,4 @@ impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::raft::types::log_id;
-    use crate::storage::{DataDir, Tuning};
-
-    /// openraft applies nothing while it waits for a checkpoint.
-    #[tokio::test]
-    async fn there_is_a_checkpoint_to_send_soon_after_a_snapshot_was_installed() {
-        let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
-        let data = dirs.each_ref().map(|dir| DataDir::open(dir.path()).unwrap());
-        let [mut leader, mut follower] = data.each_ref().map(|data| {
-            let state = State::open(data, Tuning::default()).unwrap();
-            StateMachine::new(Arc::new(state), Arc::new(|_| Ok(()))).unwrap()
-        });
-        let entry = Entry { log_id: log_id(1, 1), payload: EntryPayload::Blank };
-        leader.apply(futures::stream::iter([Ok((entry, None))])).await.unwrap();
-        let Snapshot { meta, snapshot } = leader.build_checkpoint().await.unwrap();
-        leader.snapshot.lock().take();
-        follower.install_snapshot(&meta, snapshot).await.unwrap();
-        let taken = async {
-            while follower.snapshot.lock().is_none() {
-                tokio::time::sleep(Duration::from_millis(1)).await;
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(10), taken).await.unwrap();
-        let current = follower.get_current_snapshot().await.unwrap().unwrap();
-        assert_eq!(current.meta.last_log_id, meta.last_log_id);
-    }
-}
+mod tests;

@@ -1,7 +1,9 @@
 //! Runs the golden scripts on the memory store, and tests the core with generated input.
 
 mod fuzz;
+mod retries;
 mod speculation;
+mod transaction_rules;
 
 use std::sync::Arc;
 
@@ -25,4 +27,15 @@ fn transaction_scripts() {
 #[test]
 fn operation_scripts() {
     run_scripts("operation", MemoryStore::default);
+}
+
+#[test]
+fn a_forgotten_node_id_can_belong_to_another_data_directory() {
+    let mut state = MemoryStore::default();
+    record_nodes(&mut state, [(1, "old".into()), (2, "old".into())]).unwrap();
+    forget_nodes(&mut state, &[1]).unwrap();
+    record_nodes(&mut state, [(1, "new".into()), (2, "new".into())]).unwrap();
+    let instances =
+        [1, 2].map(|id| store::row(&state, DIRECTORY, &Row::node(id)).unwrap().unwrap());
+    assert_eq!(instances, ["new", "old"]);
 }

@@ -21,6 +21,7 @@ mod golden;
 mod queue_failures;
 mod queue_guarantees;
 mod reruns;
+mod retries;
 mod script_tokens;
 mod time_reset;
 mod triggers;

@@ -22,3 +22,54 @@ fn a_list_needs_cluster_version_8_and_valid_names() {
         assert!(failure.error.to_string().contains(expected), "{}", failure.error);
     }
 }
+
+/// Creates a named token that may run scripts, and returns its text.
+fn named_token(leader: &mut Leader, name: &str) -> String {
+    let secret = "x".repeat(43);
+    let token = kv::NamedToken {
+        name: name.to_owned(),
+        permissions: "execute".to_owned(),
+        prefix: String::new(),
+        ttl: 60,
+        secret: kv::policy::KeyHash::of(&secret).unwrap(),
+    };
+    let create =
+        BucketRequest::Operation(Operation::NameToken(Box::new(token)), Credential::new("s"), None);
+    let Output::Wrote(_, Ok(created)) = leader.evaluate(&leader.request(create, None)).output
+    else {
+        panic!("no token")
+    };
+    leader.apply();
+    format!("{}.{secret}", created.body.escape_ascii())
+}
+
+#[test]
+fn only_the_owner_and_the_listed_tokens_may_call_and_each_has_a_name_in_logs() {
+    let leader = &mut with_app("", &[]);
+    leader.commit(BucketRequest::Maintenance(Maintenance::RaiseVersion(
+        kvdb_core::version::SCRIPT_TOKENS,
+    )));
+    leader.operate(push(
+        "callable.listed = {tokens = ['till']}",
+        &[("listed", ""), ("unlisted", "")],
+    ));
+    let (till, other) = (named_token(leader, "till"), named_token(leader, "other"));
+    for (secret, logged_as, allowed) in [
+        ("s", "the secret key", [true, true]),
+        ("w", "the write key", [false, false]),
+        (&till, "token till", [true, false]),
+        (&other, "token other", [false, false]),
+    ] {
+        let runs = ["listed", "unlisted"].map(|script| {
+            let run =
+                BucketRequest::Run(call(script, HttpRequest::default()), Credential::new(secret));
+            matches!(leader.evaluate(&leader.request(run, None)).output, Output::Read(Ok(_)))
+        });
+        assert_eq!(runs, allowed, "{logged_as}");
+        let name =
+            kv::authority::identify(&mut leader.read(), &Credential::new(secret)).unwrap().unwrap();
+        assert!(name.starts_with(logged_as), "{name}");
+    }
+    assert_eq!(kv::authority::identify(&mut leader.read(), &Credential::new("wrong")), Ok(None));
+    assert_eq!(kv::authority::bucket_name(&leader.read()).as_deref(), Some("b"));
+}

@@ -163,3 +163,221 @@ fn a_full_queue_keeps_a_reserve_for_leases() {
         [QUEUE_REQUESTS_MAX, QUEUE_RESERVE]
     );
 }
+
+/// A client's single call, which has this number as its seed.
+fn call(number: u64) -> (QueuedRequest, Receiver<CallResult>) {
+    use kvdb_core::kv::coordination::{Action, Call};
+    let call = Call { action: Action::Push, arguments: Vec::new() };
+    let (mut queued, answer) =
+        QueuedRequest::of(BucketRequest::Coordinate(call, kvdb_core::kv::Credential::NONE));
+    queued.request.seed = number;
+    (queued, answer)
+}
+
+fn next(queue: &BucketQueue) -> (QueuedRequest, Overlay) {
+    let Taken::Request(queued, overlay) = take(queue, |_| true) else { panic!("no request") };
+    (queued, overlay)
+}
+
+fn can_run(queue: &BucketQueue) -> bool {
+    !matches!(take(queue, |_| false), Taken::Nothing)
+}
+
+const APPLIED: ProposalOutcome = ProposalOutcome::Applied { revision: 9 };
+
+#[test]
+fn a_call_that_has_read_a_proposed_write_is_confirmed_only_once_that_is_applied() {
+    for outcome in
+        [APPLIED, ProposalOutcome::Conflict, rejected(), ProposalOutcome::Unknown(String::new())]
+    {
+        let ((queue, _answers), (reader, mut answer)) = (in_flight(1), call(1));
+        enqueue(&queue, reader);
+        let (reader, overlay) = next(&queue);
+        assert!(queue.hold_response(reader, Ok(Response::text("")), overlay).is_none());
+        let (mut committed, mut confirmed) = (queue.committed(), Vec::new());
+        assert!(committed.try_recv().is_err());
+        queue.settle(id(0), outcome.clone(), |unconfirmed| confirmed.push(unconfirmed));
+        let is_applied = outcome == APPLIED;
+        assert!(answer.try_recv().is_err(), "it needs a read index, or another run");
+        assert_eq!(
+            (confirmed.len(), committed.try_recv().is_ok()),
+            (is_applied.into(), is_applied)
+        );
+        assert_eq!(
+            queue.committed().try_recv().is_ok(),
+            is_applied,
+            "a blocked queue confirms nothing"
+        );
+        assert_eq!(queue.end_turn().schedule, !is_applied);
+    }
+}
+
+#[test]
+fn a_response_gets_the_revision_of_its_command_unless_it_is_a_replay() {
+    let response = |idempotency_replayed| {
+        Ok(Response { revision: 2, idempotency_replayed, ..Response::text("") })
+    };
+    assert_eq!(
+        [false, true].map(|is_replay| at_revision(response(is_replay), 9).unwrap().revision),
+        [9, 2]
+    );
+}
+
+/// Runs a call that writes nothing, on an overlay with one more command. Returns the head that the call has found.
+fn extend_overlay(queue: &BucketQueue, term: u64, meanwhile: impl FnOnce()) -> Option<CommandId> {
+    let (queued, _answer) = call(0);
+    enqueue(queue, queued);
+    let Taken::Request(_, mut overlay) =
+        queue.take(term, Instant::now(), &Shedding::default(), |_| true)
+    else {
+        return None;
+    };
+    let head = overlay.head();
+    overlay.push(id(head.seq + 1), 0, [], Default::default());
+    meanwhile();
+    queue.return_overlay(overlay);
+    Some(head)
+}
+
+#[test]
+fn an_overlay_lasts_for_its_term_and_no_call_of_the_next_runs_on_commands_without_an_outcome() {
+    let ((queue, _answers), none) = (in_flight(1), CommandId::default());
+    assert_eq!([(); 2].map(|()| extend_overlay(&queue, TERM, || ())), [Some(none), Some(id(1))]);
+    assert_eq!(extend_overlay(&queue, TERM + 1, || ()), None);
+    settle(&queue, 0, APPLIED);
+    queue.end_turn();
+    assert_eq!(
+        [(); 2].map(|()| extend_overlay(&queue, TERM + 1, || ())),
+        [Some(none), Some(id(1))]
+    );
+    assert_eq!(extend_overlay(&queue, TERM + 2, || ()), Some(none));
+}
+
+#[test]
+fn an_overlay_is_dropped_with_a_command_that_is_lost_during_a_run() {
+    let (queue, _answers) = in_flight(1);
+    extend_overlay(&queue, TERM, || _ = settle(&queue, 0, ProposalOutcome::Conflict));
+    queue.end_turn();
+    assert_eq!(next(&queue).1.head(), CommandId::default());
+}
+
+#[test]
+fn a_call_is_given_up_after_many_conflicts() {
+    let (queue, mut answers) = in_flight(1);
+    for attempt in 1..u64::from(ATTEMPTS_MAX) {
+        settle(&queue, attempt - 1, ProposalOutcome::Conflict);
+        queue.end_turn();
+        run(&queue, attempt);
+    }
+    settle(&queue, u64::from(ATTEMPTS_MAX) - 1, ProposalOutcome::Conflict);
+    assert!(matches!(answers[0].try_recv(), Ok(Err(Failure { error: Error::Overloaded(_), .. }))));
+}
+
+#[test]
+fn only_calls_of_which_nothing_is_proposed_are_rejected() {
+    let not_leader = Error::NotLeader { leader: None };
+    for is_late in [false, true] {
+        let ((queue, mut answers), (waiting, mut answer)) = (in_flight(2), call(1));
+        settle(&queue, 0, rejected());
+        enqueue(&queue, waiting);
+        assert_eq!((queue.load(), queue.is_empty()), (2, false));
+        queue.shed(&Shedding::default(), |_| is_late);
+        queue.reject_waiting();
+        assert_eq!(answer.try_recv().unwrap().unwrap_err().error == not_leader, !is_late);
+        // Maintenance is urgent, so the later request has run first.
+        assert_eq!(answers[1].try_recv().unwrap().unwrap_err().error, not_leader);
+        assert!(answers[0].try_recv().is_err());
+        assert_eq!(queue.load(), 1);
+        settle(&queue, 1, APPLIED);
+        assert_eq!((queue.load(), queue.is_empty()), (0, true));
+    }
+}
+
+#[test]
+fn a_call_whose_client_has_left_never_runs() {
+    let (queue, (gone, answer), (stays, _answer)) =
+        (BucketQueue::new(BucketId(1)), call(1), call(2));
+    enqueue(&queue, gone);
+    enqueue(&queue, stays);
+    drop(answer);
+    assert_eq!(next(&queue).0.request.seed, 2);
+}
+
+#[test]
+fn clients_that_have_left_make_room_in_a_full_queue_and_batches_leave_some_to_single_calls() {
+    let queue = BucketQueue::new(BucketId(1));
+    let (mut lines, answers): (VecDeque<_>, Vec<_>) =
+        (0..QUEUE_REQUESTS_MAX as u64).map(call).unzip();
+    queue.enqueue_many(&mut lines);
+    assert_eq!(lines.len(), SINGLES_RESERVE);
+    drop(answers);
+    lines.into_iter().for_each(|line| _ = enqueue(&queue, line));
+    assert_eq!(queue.load(), QUEUE_REQUESTS_MAX);
+    enqueue(&queue, call(0).0);
+    assert_eq!(queue.load(), 1);
+}
+
+#[test]
+fn the_bytes_in_flight_are_limited_until_their_commands_have_an_outcome() {
+    let (queue, mut answers) = (BucketQueue::new(BucketId(1)), Vec::new());
+    for (queued, answer) in (0..3).map(call) {
+        enqueue(&queue, queued);
+        answers.push(answer);
+    }
+    for (seq, bytes) in [(0, (32 << 20) - 1), (1, 1)] {
+        let (queued, overlay) = next(&queue);
+        let is_first = queue.put_in_flight(queued, Ok(Response::text("")), overlay, id(seq), bytes);
+        assert_eq!(is_first, Some(seq == 0));
+    }
+    assert!(!can_run(&queue));
+    settle(&queue, 1, APPLIED);
+    assert!(can_run(&queue));
+}
+
+#[test]
+fn fewer_commands_fly_only_while_commits_are_slow_and_single_callers_leave() {
+    let many = IN_FLIGHT_THROTTLED as u64;
+    for (commands, is_slow, leaver, runs) in [
+        (many, true, Some(call(0)), false),
+        (many - 1, true, Some(call(0)), true),
+        (many, false, Some(call(0)), true),
+        (many, true, Some(queued()), true),
+        (many, true, None, true),
+    ] {
+        let (queue, _answers) = in_flight(commands);
+        let leaves = leaver.is_some();
+        let (last, answer) = leaver.unwrap_or_else(|| call(0));
+        enqueue(&queue, last);
+        run(&queue, commands);
+        let _stays = (!leaves).then_some(answer);
+        settle(&queue, commands, APPLIED);
+        // A start in the future stays recent, however busy the machine is.
+        let begun = if is_slow {
+            Instant::now() - 2 * SLOW_COMMIT
+        } else {
+            Instant::now() + 99 * SLOW_COMMIT
+        };
+        queue.inner.lock().in_flight[0].queued.begun = begun;
+        let (waiting, _answer) = call(1);
+        enqueue(&queue, waiting);
+        assert_eq!(can_run(&queue), runs, "{commands} {is_slow} {leaves}");
+    }
+}
+
+#[test]
+fn calls_whose_rows_are_loaded_go_first_in_the_order_of_their_loading() {
+    let queue = BucketQueue::new(BucketId(1));
+    let (mut calls, _answers): (VecDeque<_>, Vec<_>) =
+        (0..LOADING_MAX as u64 + 1).map(call).unzip();
+    queue.enqueue_many(&mut calls);
+    for number in 0..LOADING_MAX as u64 {
+        let copies = queue.suspend(next(&queue).0, LOADING_MAX);
+        assert_eq!(Vec::from_iter(copies.iter().map(|copy| copy.seed)), [number]);
+    }
+    assert!(!can_run(&queue) && !queue.end_turn().schedule);
+    let ((mut urgent, _answer), run_of) = (queued(), |seed: u64| seed + 1);
+    urgent.request.seed = 1000;
+    enqueue(&queue, urgent);
+    assert_eq!([5, 2, 7].map(|seed| queue.resume(run_of(seed))), [true, false, false]);
+    assert_eq!([(); 5].map(|()| next(&queue).0.request.seed), [5, 2, 7, 1000, LOADING_MAX as u64]);
+}

@@ -293,3 +293,43 @@ async fn entry_that_was_damaged_after_its_sync_is_not_returned() {
     assert!(refused.contains("checksum"), "{refused}");
     assert_eq!(store.try_get_log_entries(3..).await.unwrap(), entries(3..4));
 }
+
+#[tokio::test]
+async fn damage_before_a_whole_frame_is_refused_in_a_later_segment_too() {
+    let dir = dir();
+    let mut store = LogStore::open_with(dir.path(), small_segments()).unwrap();
+    let newest = || fs::read(segments(dir.path()).pop().unwrap()).unwrap();
+    for index in 0.. {
+        append(&mut store, entries(index..index + 1)).await;
+        settle(&store);
+        if segments(dir.path()).len() > 1 && frames(&newest()).len() > 4 {
+            break;
+        }
+    }
+    let (image, mut bytes) = (crash_image(dir.path()), newest());
+    let second = frames(&bytes)[1];
+    bytes[second + frame::FRAME_HEADER_BYTES] ^= 1;
+    fs::write(segments(image.path()).pop().unwrap(), bytes).unwrap();
+    assert!(is_corrupt(LogStore::open(image.path())));
+}
+
+/// The files come from two copies of a log, of which one has begun a new segment where the other has continued.
+#[tokio::test]
+async fn segments_that_overlap_are_refused() {
+    let ((long, _), mut index) = (small_log().await, 5);
+    let rolled = crash_image(long.path());
+    let mut stores =
+        [LogStore::open(long.path()), LogStore::open_with(rolled.path(), small_segments())]
+            .map(Result::unwrap);
+    while segments(rolled.path()).len() < 2 {
+        for store in &mut stores {
+            append(store, entries(index..index + 1)).await;
+        }
+        index += 1;
+    }
+    drop(stores);
+    let second = segments(rolled.path()).pop().unwrap();
+    fs::copy(&second, long.path().join(SEGMENTS).join(second.file_name().unwrap())).unwrap();
+    let error = LogStore::open(long.path()).map(drop).unwrap_err().to_string();
+    assert!(error.contains("the segment before it ends at"), "{error}");
+}
