@@ -23,7 +23,8 @@ release-check: ## Run every check, with fresh seeds or SEED=n; three to four hou
 	@seed=$(FRESH_SEED); KVDB_NO_SKIPS=1 .ci/steps.sh release-check advisories "check-full SEED=$$seed" \
 		test-releases release-campaigns test-full bench-check \
 		"fuzz SEED=$$seed" "operations SEED=$$seed SEEDS=40" \
-		"jepsen FAILPOINTS=1 MINUTES=5 SEED=$$seed" "jepsen PROGRESS=1 SEED=$$seed" "mutants SEED=$$seed" package-test test-shipped
+		"jepsen FAILPOINTS=1 MINUTES=5 SEED=$$seed" "jepsen PROGRESS=1 SEED=$$seed" "mutants SEED=$$seed" \
+		"mutation SINCE=$$(cat cluster-tests/tests/released/$(LATEST_RELEASE)/commit)" package-test test-shipped
 
 .PHONY: test-heavy
 test-heavy: build setup-nextest setup-tests ## Run the heavy tests, and the unit tests of the HTTP layer and the command line

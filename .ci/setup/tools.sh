@@ -14,7 +14,9 @@ say() { printf 'setup: %s\n' "$*" >&2; }
 
 has_version() {
     local name=$1 version=$2 found
-    found=$("$name" --version 2>/dev/null | sed -n '1s/^\([^ ]* \)\?\(server v=\|Version: \|(PostgreSQL) \|v\)\?\([0-9.]*\).*/\3/p') || true
+    # cargo-mutants expects the name of its subcommand, as cargo passes it.
+    found=$({ "$name" --version || "$name" "${name#cargo-}" --version; } 2>/dev/null \
+        | sed -n '1s/^\([^ ]* \)\?\(server v=\|Version: \|(PostgreSQL) \|v\)\?\([0-9.]*\).*/\3/p') || true
     printf '%s\n' "$version" "${found:-0}" | sort --version-sort --check=quiet
 }
 
