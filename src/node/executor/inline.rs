@@ -76,7 +76,12 @@ pub(super) enum Attempt {
 }
 
 /// Tries a call on this thread. The transaction must forbid writes.
-pub(super) fn attempt(limits: &Limits, call: &PreparedCall, txn: Transaction) -> Attempt {
+pub(super) fn attempt(
+    limits: &Limits,
+    call: &PreparedCall,
+    txn: Transaction,
+    waits_for_disk: bool,
+) -> Attempt {
     RUNNER.with_borrow_mut(|runner| {
         if runner.as_ref().is_none_or(|runner| runner.limits != *limits) {
             *runner = Runner::new(limits).ok();
@@ -86,8 +91,9 @@ pub(super) fn attempt(limits: &Limits, call: &PreparedCall, txn: Transaction) ->
             return Attempt::Deferred(txn);
         };
         let reads = txn.reads;
+        let run = || runner.vm.run(call, txn, Rc::new(ShortTime(TimeLimit::start(limits))));
         let (mut report, has_missed) =
-            memory_only(|| runner.vm.run(call, txn, Rc::new(ShortTime(TimeLimit::start(limits)))));
+            if waits_for_disk { (run(), false) } else { memory_only(run) };
         if has_missed {
             report.txn.reads = reads;
             return Attempt::Missed(*report.txn);
@@ -149,7 +155,7 @@ mod tests {
         let mut txn =
             Transaction::new(Arc::new(MemoryStore::default()), BucketId(1), Overlay::default(), 0);
         txn.forbid_writes();
-        match attempt(&Limits::TOOLS, &call, txn) {
+        match attempt(&Limits::TOOLS, &call, txn, false) {
             Attempt::Done(report, _) => {
                 Some(String::from_utf8(report.result.unwrap().body.into()).unwrap())
             }

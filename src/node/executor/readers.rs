@@ -16,7 +16,7 @@ use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::{BucketId, Transaction};
 use kvdb_engine::eval::{Run, Stats};
 use kvdb_engine::script::{self, PreparedCall, Report, Vm};
-use kvdb_replica::storage::State;
+use kvdb_replica::storage::{DiskSpeed, State};
 use tokio::sync::{Semaphore, oneshot};
 
 use super::disk_reads::DiskReads;
@@ -46,6 +46,8 @@ pub struct Readers {
     stats: Arc<Stats>,
     disk_reads: Arc<DiskReads>,
     state: Arc<State>,
+    /// Each unfinished call has a clone.
+    unfinished: Arc<()>,
 }
 
 struct QueuedRead {
@@ -76,6 +78,7 @@ impl Readers {
             stats,
             disk_reads,
             state,
+            unfinished: Arc::default(),
         });
         (0..THREADS_MIN).try_for_each(|_| readers.add_thread())?;
         Ok(readers)
@@ -100,11 +103,14 @@ impl Readers {
         mut txn: Transaction,
         logs: bool,
     ) -> Result<(Report, Duration)> {
+        let unfinished = Arc::clone(&self.unfinished);
         if call.call.kind.may_run_inline() {
-            let mut attempt = inline::attempt(&self.limits, &call, txn);
+            // As in the executor, a call that is alone gains nothing by leaving a fast disk to another thread.
+            let speed = self.state.disk_speed();
+            let waits_for_disk = speed == DiskSpeed::Fast && Arc::strong_count(&unfinished) == 2;
+            let mut attempt = inline::attempt(&self.limits, &call, txn, waits_for_disk);
             if let Attempt::Missed(txn) = attempt {
                 let (bucket, limits, call) = (txn.bucket(), self.limits.clone(), call.clone());
-                let speed = self.state.disk_speed();
                 let again =
                     move |vm: &mut _| inline::attempt_from_disk(vm, speed, &limits, &call, txn);
                 attempt = self.disk_reads.run(bucket, again).boxed().await?;
