@@ -43,6 +43,8 @@ LOADS: dict[str, tuple[str, int]] = {
 SCRIPTS = ("no-library", "library", "changing", "record", "reads", "loop")
 # This load writes keys under a trigger. The baseline has none, so pass one binary twice to see what the trigger costs.
 FEED = "feed"
+# One node alone shows whether its threads wait for each other.
+ONE_NODE = "one-node"
 TPCC = {"tpcc": FULL, "tpcc-small": SMALL}
 NODES = (1, 2, 3)
 TOTAL = "all nodes"
@@ -112,7 +114,7 @@ def wait_for_leader(port: int) -> int:
 @contextmanager
 def running(binary: str, folder: Path, load: str, *, is_baseline: bool = False) -> Iterator[Cluster]:
     """Runs the nodes for a load. When a node exits, jemalloc adds its statistics to the node's log."""
-    ids = NODES[:1] if load in disk.DELAYS else NODES
+    ids = NODES[:1] if load in {ONE_NODE, *disk.DELAYS} else NODES
     ports, nodes = free_ports(2 * len(ids)), []
     join = ",".join(f"127.0.0.1:{port}" for port in ports[len(ids) :])
     environment = {**os.environ, "KVDB_CLUSTER_SECRET": "paired", "MALLOC_CONF": PRINT_TOTALS}
@@ -232,6 +234,8 @@ def run_load(generator: str, cluster: Cluster, load: str, seconds: float) -> int
     work = LOADS[load][0] if load in LOADS else f"--bucket bench --script {load} --arg id={{key}} --in-flight 10"
     if load == FEED:
         work = "--bucket bench --key owner --work put"
+    if load == ONE_NODE:
+        work = "--script transfer --in-flight 4"
     if load in disk.DELAYS:
         work = disk.WORK
     options = f"bench --url {cluster.url} --json --warmup 0 --duration {seconds} {work}".split()
@@ -352,7 +356,7 @@ def main() -> None:
     mode = parser.add_mutually_exclusive_group(required=True)
     mode.add_argument("--baseline", help="the binary to compare with; it also generates the load")
     mode.add_argument("--check", action="store_true", help="only compare the allocations with their limits")
-    others = [*VARIATIONS, *SCRIPTS, FEED, *TPCC, *disk.DELAYS]
+    others = [*VARIATIONS, *SCRIPTS, FEED, ONE_NODE, *TPCC, *disk.DELAYS]
     parser.add_argument("--loads", help=f"some of {','.join(LOADS)}; with --baseline also {','.join(others)}")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=3)

@@ -29,7 +29,7 @@ pub(super) const GET: Row =
     });
 pub(super) const ONE_NODE: Row = row(
     "one-node-released",
-    "the transfer on one node alone, pipelined: 8 clients with 32 in flight each",
+    "the transfer on one node alone, pipelined: 64 clients with 4 in flight each",
     one_node,
 );
 
@@ -73,9 +73,9 @@ fn one_node(testbed: &mut Testbed) -> Result<Measured, String> {
     };
     let (mut ours, mut theirs) =
         (start("alone", &process::binary())?, start("released", &binary()?)?);
-    let (rounds, plan) = short_rounds(&testbed.settings, 8);
+    let (rounds, plan) = short_rounds(&testbed.settings, CLIENTS);
     let rate = |testbed: &mut Testbed, node: &KvdbCluster| {
-        Ok(run_kvdb_streams(&plan, 32, &node.urls(), testbed.seed(), Operation::Transfer(KEYS))?
+        Ok(run_kvdb_streams(&plan, 4, &node.urls(), testbed.seed(), Operation::Transfer(KEYS))?
             .per_second())
     };
     let rounds = testbed.measure_rounds(
