@@ -171,6 +171,12 @@ mod tests {
         Ok(Err(ClientWriteError::ForwardToLeader(to)))
     }
 
+    #[test]
+    fn a_discarded_entry_is_unknown_because_another_leader_may_commit_it() {
+        let discarded = ClientWriteError::LogEntryDiscarded(ForwardToLeader::empty());
+        assert!(matches!(outcome(Err(discarded)), ProposalOutcome::Unknown(_)));
+    }
+
     #[tokio::test]
     async fn each_proposal_gets_its_own_outcome_in_chunks_of_any_size() {
         let (results, coming) = unbounded();

@@ -176,6 +176,21 @@ mod tests {
     }
 
     #[test]
+    fn a_hold_lasts_for_its_whole_transfer() {
+        let (mut holds, later) = (Holds::default(), Instant::now() + 9 * STALLED_AFTER);
+        let id = holds.begin(2, 100).unwrap();
+        for acknowledged in [[(2, 0)].into(), BTreeMap::new()] {
+            holds.advance(&acknowledged, 900, later);
+            assert_eq!(
+                (holds.oldest(), holds.is_transferring(), holds.is_empty()),
+                (Some(100), true, false)
+            );
+        }
+        holds.transferred(id, later);
+        assert!(!holds.is_transferring());
+    }
+
+    #[test]
     fn a_stalled_or_removed_follower_holds_nothing() {
         let now = Instant::now();
         let mut holds = replaying(now);

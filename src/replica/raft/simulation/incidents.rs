@@ -13,6 +13,7 @@ use super::rare::Rare;
 use super::scenarios::RECOVERY;
 use crate::peer::{NodeId, Peer};
 use crate::raft::applied::read_applied;
+use crate::raft::wire::Entry;
 
 impl Cluster {
     /// Returns the leader, the largest minority of its followers, and the other followers.
@@ -287,14 +288,14 @@ impl Cluster {
     pub(super) fn forgetful_voters(&mut self) {
         let (leader, minority, rest) = self.split();
         self.isolate(&minority);
-        self.roll_back(&rest, |own| {
+        let lost = self.roll_back(&rest, |own| {
             own.run(1000);
             own.wait_for_commit();
             own.heal();
             own.isolate(&[leader]);
         });
         self.wait_for_commit();
-        self.expect_quarantine(&[leader]);
+        self.expect_quarantine(&[leader], &lost);
     }
 
     /// The only voter returns with an old disk, and wins terms again that it has led already.
@@ -305,7 +306,7 @@ impl Cluster {
             self.expect(Change::Remove(*id), "");
             self.expect(Change::Add(*id), "");
         }
-        self.roll_back(&[leader], |own| {
+        let lost = self.roll_back(&[leader], |own| {
             for _ in 0..own.random.u8(..4) {
                 own.crash(leader, false);
                 own.start(leader);
@@ -317,13 +318,15 @@ impl Cluster {
         });
         // Without writes, the leader's log stays shorter than the learners'.
         self.load = if self.random.bool() { 0.0 } else { 0.5 };
-        self.expect_quarantine(&learners);
+        self.expect_quarantine(&learners, &lost);
     }
 
-    /// Copies the disks of some nodes, lets something happen, and then restarts those nodes from the copies.
-    fn roll_back(&mut self, ids: &[NodeId], meanwhile: impl FnOnce(&mut Self)) {
+    /// Copies the disks of some nodes, lets something happen, and then restarts those nodes from the copies. Returns the log that
+    /// the leader had until then.
+    fn roll_back(&mut self, ids: &[NodeId], meanwhile: impl FnOnce(&mut Self)) -> Vec<Entry> {
         let copies: Vec<_> = ids.iter().map(|id| (*id, self.machine(*id).disk.copy())).collect();
         meanwhile(self);
+        let lost = entries(self.group(self.leader().unwrap().1).unwrap(), 1, u64::MAX);
         self.has_lost_history = true;
         self.clients.outcomes = Default::default();
         for (id, copy) in copies {
@@ -331,12 +334,11 @@ impl Cluster {
             self.replace_disk(id, Some(copy));
         }
         ids.iter().for_each(|id| self.start(*id));
+        lost
     }
 
     /// These nodes have applied entries that the leader lacks. Each must notice that, and no other node may raise the alarm.
-    fn expect_quarantine(&mut self, ahead: &[NodeId]) {
-        let applied = |own: &Self, id| *own.group(id).unwrap().applied_index().borrow();
-        let before: Vec<_> = ahead.iter().map(|id| applied(self, *id)).collect();
+    fn expect_quarantine(&mut self, ahead: &[NodeId], lost: &[Entry]) {
         self.heal();
         let has_noticed = |own: &Self, id: &NodeId| {
             own.group(*id).is_some_and(|group| group.divergence().borrow().is_some())
@@ -347,9 +349,11 @@ impl Cluster {
         Rare::Quarantine.note();
         self.run(1000);
         let leader = self.group(self.leader().unwrap().1).unwrap();
-        for (id, before) in ahead.iter().zip(before) {
-            assert_ne!(entries(self.group(*id).unwrap(), 1, before), entries(leader, 1, before));
-            assert_eq!(applied(self, *id), before, "node {id} has mixed two histories");
+        for id in ahead {
+            let group = self.group(*id).unwrap();
+            let applied = entries(group, 1, *group.applied_index().borrow());
+            assert!(!entries(leader, 1, u64::MAX).starts_with(&applied), "nothing was lost");
+            assert!(lost.starts_with(&applied), "node {id} has mixed two histories");
         }
         assert!(self.ids().iter().all(|id| ahead.contains(id) == has_noticed(self, id)));
     }

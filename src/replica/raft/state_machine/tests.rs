@@ -89,6 +89,18 @@ async fn a_checkpoint_is_kept_unless_the_state_is_empty_or_the_disk_is_full() {
     }
 }
 
+#[tokio::test]
+async fn an_installed_snapshot_is_announced_like_applied_entries() {
+    let ((mut leader, _files), (mut follower, _other_files)) = (open(), open());
+    apply(&mut leader, vec![command(1); 3]).await;
+    let Snapshot { meta, snapshot } = leader.build_checkpoint().await.unwrap();
+    leader.snapshot.lock().take();
+    follower.install_snapshot(&meta, snapshot).await.unwrap();
+    assert_eq!((*follower.applied().borrow(), applied_index(&*follower.state.view())), (3, Ok(3)));
+    assert_eq!(*follower.divergence.applied.lock(), Some(log_id(1, 3).into()));
+    assert_eq!([2, 3].map(|index| follower.compaction().has_log_after(index)), [false, true]);
+}
+
 /// openraft applies nothing while it waits for a checkpoint.
 #[tokio::test]
 async fn there_is_a_checkpoint_to_send_soon_after_a_snapshot_was_installed() {
