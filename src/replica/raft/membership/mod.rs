@@ -295,7 +295,8 @@ impl RaftGroup {
             return Err(Error::NotLeader { leader: self.status().leader });
         }
         if to == self.identity.node_id {
-            return Ok(());
+            // It may have been replaced without knowing it.
+            return self.read_index().await.map(drop);
         }
         self.check(to, Duration::ZERO, |members| {
             members.check_fit(to, "it cannot lead now, choose another voter")

@@ -46,6 +46,15 @@ async fn a_batch_takes_the_entries_that_are_there_up_to_its_limits() {
 }
 
 #[tokio::test]
+async fn a_restarted_state_machine_knows_the_last_entry_that_a_leader_must_have() {
+    let (mut machine, _files) = open();
+    apply(&mut machine, vec![command(1); 2]).await;
+    let restarted = StateMachine::new(machine.state, machine.before_version).unwrap();
+    assert_eq!(*restarted.applied().borrow(), 2);
+    assert_eq!(*restarted.divergence.applied.lock(), Some(log_id(1, 2).into()));
+}
+
+#[tokio::test]
 async fn the_views_at_a_mark_and_at_a_sample_have_exactly_the_entries_up_to_it() {
     let (mut machine, _files) = open();
     let mut payloads = vec![command(1); 6];
