@@ -53,7 +53,7 @@ fn a_retry_with_a_fresh_signature_is_confirmed_only_after_its_script_has_checked
         let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, key);
         hex::encode(ring::hmac::sign(&key, format!("{time}event").as_bytes()))
     };
-    // What the retry does before and after the check, its signer, and the outcome.
+    // Each case has the retry's code before and after the check, its signer, and the outcome.
     for (before, after, signer, expected) in [
         ("", "error('paid')", b"a", "200 replayed"),
         ("", "assert(is_valid, 'forged')", b"x", "forged"),

@@ -196,7 +196,7 @@ impl Cluster {
         }
     }
 
-    /// Asks again while the first promotion is in the leader's log, and not committed yet.
+    /// Retries a promotion while the first one is in the leader's log, and not committed yet.
     fn promote_twice(&mut self, id: NodeId) {
         let leader = self.wait_for_commit();
         self.network.0.lock().delay_min = 30;
