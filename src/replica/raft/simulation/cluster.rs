@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -13,7 +14,6 @@ use tokio::runtime::{Builder, Runtime};
 use super::clients::Clients;
 use super::network::{Network, Port};
 use super::observer::Observer;
-use super::operator::Changes;
 use super::rare::{Moment, Rare};
 use crate::peer::{Connector, HELLO, NodeId, Peer, PeerIdentity};
 use crate::raft::log::lossy_disk::LossyDisk;
@@ -53,6 +53,13 @@ struct Process {
     has_failed: bool,
     ran_until: u64,
     checked: u64,
+}
+
+/// Counts the changes of the members at all nodes, so that one can tell whether another has overlapped it.
+#[derive(Default)]
+pub(super) struct Changes {
+    pub(super) begun: AtomicU64,
+    pub(super) ended: AtomicU64,
 }
 
 #[derive(Default)]

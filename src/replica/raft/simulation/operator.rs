@@ -1,7 +1,7 @@
 //! Changes of the members and handovers. Each must have done what its result says.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -28,13 +28,6 @@ pub(super) enum Change {
     HandOver(NodeId),
     /// Completes a change that an earlier leader has begun.
     Finish,
-}
-
-/// Counts the changes of all nodes, so that one can tell whether another has overlapped it.
-#[derive(Default)]
-pub(super) struct Changes {
-    begun: AtomicU64,
-    ended: AtomicU64,
 }
 
 /// The members, each with true if it votes.
