@@ -46,8 +46,18 @@ pub struct Readers {
     stats: Arc<Stats>,
     disk_reads: Arc<DiskReads>,
     state: Arc<State>,
-    /// Each unfinished call has a clone.
-    unfinished: Arc<()>,
+    unfinished: Unfinished,
+}
+
+/// Counts the calls that have begun and not ended. Each holds a clone, so a cancelled call is no longer counted either.
+#[derive(Clone, Default)]
+struct Unfinished(Arc<()>);
+
+impl Unfinished {
+    fn calls(&self) -> usize {
+        // One reference is that of the readers themselves.
+        Arc::strong_count(&self.0) - 1
+    }
 }
 
 struct QueuedRead {
@@ -78,7 +88,7 @@ impl Readers {
             stats,
             disk_reads,
             state,
-            unfinished: Arc::default(),
+            unfinished: Unfinished::default(),
         });
         (0..THREADS_MIN).try_for_each(|_| readers.add_thread())?;
         Ok(readers)
@@ -103,11 +113,11 @@ impl Readers {
         mut txn: Transaction,
         logs: bool,
     ) -> Result<(Report, Duration)> {
-        let unfinished = Arc::clone(&self.unfinished);
+        let unfinished = self.unfinished.clone();
         if call.call.kind.may_run_inline() {
             // As in the executor, a call that is alone gains nothing by leaving a fast disk to another thread.
             let speed = self.state.disk_speed();
-            let waits_for_disk = speed == DiskSpeed::Fast && Arc::strong_count(&unfinished) == 2;
+            let waits_for_disk = speed == DiskSpeed::Fast && unfinished.calls() == 1;
             let mut attempt = inline::attempt(&self.limits, &call, txn, waits_for_disk);
             if let Attempt::Missed(txn) = attempt {
                 let (bucket, limits, call) = (txn.bucket(), self.limits.clone(), call.clone());
