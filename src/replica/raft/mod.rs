@@ -88,6 +88,8 @@ mod state_machine;
 mod status;
 #[cfg(test)]
 mod testing;
+#[cfg(test)]
+mod tests;
 mod timing;
 pub mod types;
 mod unapplied;

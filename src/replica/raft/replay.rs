@@ -87,7 +87,7 @@ pub fn apply_log(state: &State, log: &LogStore) -> Result<u64> {
 }
 
 /// Makes a state and a log those of a new cluster with one voter. Its log and the revisions of all buckets continue at
-/// `index`, and its history begins at `now`. This can be repeated after a crash.
+/// `index`, and its history begins at `now`. After a crash, this can be repeated with an index after the last one.
 pub async fn found_alone(
     state: &State,
     log: &LogStore,

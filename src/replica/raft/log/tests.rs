@@ -1,6 +1,7 @@
 //! openraft's suite for logs, crashes, and the number of syncs of a batch.
 
 mod corruption;
+mod history;
 mod power_cuts;
 
 use std::collections::BTreeMap;

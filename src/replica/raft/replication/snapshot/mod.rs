@@ -21,6 +21,8 @@ mod check;
 mod files;
 mod receiver;
 mod sender;
+#[cfg(test)]
+mod tests;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

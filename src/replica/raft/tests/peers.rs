@@ -1,0 +1,75 @@
+//! The nodes that a member talks to.
+
+use http::StatusCode;
+use kvdb_rows::version::VERSION;
+
+use super::node::{Node, peer, timing};
+use super::{a_while, until};
+use crate::peer::{Peer, PeerIdentity};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_route_refuses_a_request_that_is_not_from_this_cluster_for_this_disk() {
+    let node = Node::leader(&timing()).await;
+    let strangers = [
+        ("c", "other secret", 1, "disk-1", StatusCode::UNAUTHORIZED),
+        ("d", "secret", 1, "disk-1", StatusCode::FORBIDDEN),
+        ("c", "secret", 3, "disk-1", StatusCode::FORBIDDEN),
+        ("c", "secret", 1, "disk-3", StatusCode::FORBIDDEN),
+    ];
+    let routes = "append stream vote pre-vote transfer snapshot term inventory checkpoint";
+    for route in routes.split(' ') {
+        for (cluster, secret, to, disk, status) in strangers {
+            let sender = PeerIdentity::new(2, "disk-2".into(), Some(cluster.into()), secret);
+            let request = node.post(1, &format!("/raft/{route}")).await;
+            let request = request.headers(sender.headers(to, disk).unwrap());
+            let response = node.connector.link.send(request).await.unwrap();
+            assert_eq!(response.status(), status, "{route}: {cluster}, {secret}, {to}, {disk}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_with_an_older_binary_gets_neither_entries_nor_a_snapshot() {
+    for is_purged in [false, true] {
+        let leader = Node::leader(&timing()).await;
+        let learner = leader.add(2).await;
+        learner.catches_up(&leader).await;
+        let before = learner.applied();
+        leader.connector.identity.set_cluster_version(VERSION + 1);
+        leader.fill(3, 10).await;
+        if is_purged {
+            leader.purge_all().await;
+        }
+        a_while().await;
+        assert_eq!((learner.applied(), leader.group.acknowledged_by(2)), (before, Some(before)));
+        leader.connector.identity.set_cluster_version(VERSION);
+        learner.catches_up(&leader).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_member_learns_a_new_address() {
+    let leader = Node::leader(&timing()).await;
+    let learner = leader.add(2).await;
+    let moved = Peer { peer_addr: "127.0.0.1:22".to_owned(), ..peer(2) };
+    leader.connector.addresses.note_move(2, moved.clone());
+    assert_eq!(leader.group.member(2).unwrap().peer, moved);
+    assert_eq!(leader.group.members()[1].peer, moved);
+    assert_eq!(leader.group.recorded_member(2).unwrap().peer, peer(2));
+    leader.group.set_addresses(2, moved.clone()).await.unwrap();
+    let is_known = || learner.connector.addresses.peer_addr(2).as_ref() == Some(&moved.peer_addr);
+    until("the learner knows the address", is_known).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_probe_finds_the_voters_that_store_an_entry() {
+    let leader = Node::leader(&timing()).await;
+    let (second, third) = (leader.add_voter(2).await, leader.add_voter(3).await);
+    let _learner = leader.add(4).await;
+    third.stop().await;
+    assert_eq!(leader.group.probe_voters(3).await, Ok([1, 2].into()));
+    assert!(second.group.probe_voters(3).await.is_err());
+    let followers = leader.group.followers();
+    assert_eq!(Vec::from_iter(followers.keys().copied()), [2, 3, 4]);
+    assert!(followers[&2].lag == 0 && followers[&3].lag > 0, "{followers:?}");
+}

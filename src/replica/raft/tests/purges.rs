@@ -1,0 +1,105 @@
+//! The log stays short, and keeps what somebody needs.
+
+use super::node::{Node, timing};
+use super::{a_while, until};
+use crate::raft::{HoldLimit, Timing};
+
+fn short_log() -> Timing {
+    Timing { snapshot_entries: 10, keep_entries: 5, ..timing() }
+}
+
+/// Writes until the log is purged up to an index. A purge is only considered when an entry is applied.
+async fn write_until_purged(node: &Node, index: u64, bytes: usize) {
+    for _ in 0..5000 {
+        if node.group.status().purged_index >= index {
+            return;
+        }
+        node.fill(1, bytes).await;
+        tokio::time::sleep(std::time::Duration::from_millis(2)).await;
+    }
+    panic!("the log is not purged up to {index}: {:?}", node.group.status());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_is_purged_by_its_entries_except_for_those_that_stay() {
+    let leader = Node::leader(&short_log()).await;
+    write_until_purged(&leader, 20, 10).await;
+    let keeps_five = || {
+        let status = leader.group.status();
+        status.snapshot_index - status.purged_index == 5
+    };
+    until("five entries stay behind the snapshot", keeps_five).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_is_purged_by_its_bytes_also_those_from_before_a_restart() {
+    let leader = Node::leader(&timing()).await;
+    leader.fill(20, 10_000).await;
+    let leader = leader.restart(&Timing { log_bytes: 100_000, ..timing() }).await;
+    leader.leads().await;
+    until("the log is purged", || leader.group.status().purged_index > 10).await;
+    assert!(leader.group.status().purged_index < 22, "half of the limit stays");
+    write_until_purged(&leader, leader.applied(), 10_000).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_nearly_full_disk_shortens_the_log_at_once() {
+    let leader = Node::leader(&timing()).await;
+    let leader = leader.restart(&Timing { log_bytes: 1 << 20, ..timing() }).await;
+    leader.leads().await;
+    leader.fill(20, 10_000).await;
+    leader.group.save_space(Some(50_000));
+    until("the log is purged", || leader.group.status().purged_index > 15).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_is_kept_for_the_backup_from_the_start() {
+    let leader = Node::leader(&Timing { has_backup: true, ..short_log() }).await;
+    leader.fill(40, 10).await;
+    until("a snapshot is taken", || leader.group.status().snapshot_index > 20).await;
+    a_while().await;
+    assert_eq!(leader.group.status().purged_index, 0);
+    leader.group.hold_for_backup(Some(12));
+    assert_eq!([12, 13].map(|index| leader.group.holds_log(index)), [false, true]);
+    write_until_purged(&leader, 12, 10).await;
+    assert_eq!(leader.group.status().purged_index, 12);
+    leader.group.hold_for_backup(None);
+    write_until_purged(&leader, 13, 10).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_is_kept_for_a_follower_from_its_snapshot_until_it_has_caught_up() {
+    let leader = Node::leader(&short_log()).await;
+    leader.purge_all().await;
+    leader.network.held.send_replace("/raft/snapshot");
+    let learner = leader.add(2).await;
+    until("the transfer begins", || !leader.network.sizes("/raft/snapshot").is_empty()).await;
+    let held = leader.group.state_machine.compaction().oldest_hold().unwrap();
+    leader.fill(30, 10).await;
+    leader.network.held.send_replace("/raft/stream");
+    until("the snapshot is installed", || learner.applied() >= held).await;
+    leader.fill(30, 10).await;
+    a_while().await;
+    assert!(leader.group.status().purged_index <= learner.applied());
+    leader.network.held.send_replace("");
+    learner.catches_up(&leader).await;
+    assert_eq!(leader.network.sizes("/raft/snapshot").len(), 1);
+    until("the hold ends", || !leader.group.holds_log(u64::MAX)).await;
+    write_until_purged(&leader, leader.applied(), 10).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operators_purge_ends_a_hold_and_leaves_no_older_checkpoint() {
+    let leader = Node::leader(&timing()).await;
+    leader.purge_all().await;
+    leader.network.held.send_replace("/raft/snapshot");
+    let learner = leader.add(2).await;
+    until("the transfer begins", || leader.group.holds_log(u64::MAX)).await;
+    leader.fill(3, 10).await;
+    let upto = leader.applied() - 1;
+    leader.group.purge(upto).await.unwrap();
+    assert_eq!(leader.group.lost_hold(), Some((2, HoldLimit::Operator)));
+    leader.network.held.send_replace("");
+    until("the log is purged", || leader.group.status().purged_index == upto).await;
+    learner.catches_up(&leader).await;
+}
