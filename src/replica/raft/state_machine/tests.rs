@@ -133,3 +133,17 @@ async fn there_is_a_checkpoint_to_send_soon_after_a_snapshot_was_installed() {
     let current = follower.get_current_snapshot().await.unwrap().unwrap();
     assert_eq!(current.meta.last_log_id, meta.last_log_id);
 }
+
+#[tokio::test]
+async fn a_checkpoint_is_not_sent_once_the_log_after_it_is_purged() {
+    let (mut machine, _files) = open();
+    apply(&mut machine, vec![command(1); 2]).await;
+    machine.build_checkpoint().await.unwrap();
+    let entry = Entry { log_id: log_id(1, 3), payload: EntryPayload::Blank };
+    machine.apply(futures::stream::iter([Ok((entry, None))])).await.unwrap();
+    for purged in [2, 3] {
+        machine.compaction().force_purge(purged);
+        let current = machine.get_current_snapshot().await.unwrap().unwrap();
+        assert_eq!(last_index(&current.meta), purged);
+    }
+}

@@ -7,7 +7,7 @@ use kvdb_rows::version::VERSION;
 
 use super::node::{Node, row, timing, version_row};
 use super::{a_while, until};
-use crate::raft::{Notice, Received};
+use crate::raft::{CHECKPOINT, Notice, Received};
 
 const SNAPSHOT: &str = "/raft/snapshot";
 
@@ -82,7 +82,11 @@ async fn a_damaged_member_takes_no_entries_until_it_has_a_new_state() {
     let last = learner.replace_state(learner.checkpoint_of(1)).await.unwrap();
     assert_eq!((last, learner.applied()), (leader.applied(), last));
     learner.catches_up(&leader).await;
-    assert_eq!(leader.group.state_machine.compaction().oldest_hold().unwrap_or(last), last);
+    let download = learner.send(learner.post(1, CHECKPOINT).await).await.unwrap();
+    assert!(leader.group.holds_log(u64::MAX), "the log must be kept during a download");
+    drop(download);
+    learner.catches_up(&leader).await;
+    let last = learner.applied();
 
     let failure = async {
         a_while().await;

@@ -1,11 +1,14 @@
 //! The nodes that a member talks to.
 
 use http::StatusCode;
+use kvdb_rows::error::Error;
 use kvdb_rows::version::VERSION;
 
-use super::node::{Node, peer, timing};
+use super::network::Network;
+use super::node::{Disk, Node, peer, timing};
 use super::{a_while, until};
 use crate::peer::{Peer, PeerIdentity};
+use crate::raft::ProposalOutcome;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_route_refuses_a_request_that_is_not_from_this_cluster_for_this_disk() {
@@ -72,4 +75,33 @@ async fn a_probe_finds_the_voters_that_store_an_entry() {
     let followers = leader.group.followers();
     assert_eq!(Vec::from_iter(followers.keys().copied()), [2, 3, 4]);
     assert!(followers[&2].lag == 0 && followers[&3].lag > 0, "{followers:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_resigns_follows_its_successor() {
+    let leader = Node::leader(&timing()).await;
+    let (second, third) = (leader.add_voter(2).await, leader.add_voter(3).await);
+    third.catches_up(&leader).await;
+    leader.group.resign(3).await.unwrap();
+    // openraft refuses writes until a majority has responded to the new leader.
+    until("the successor has a quorum", || third.group.quorum_age().is_some()).await;
+    third.leads().await;
+    for node in [&leader, &second] {
+        node.catches_up(&third).await;
+        assert_eq!(node.group.read_index().await, Err(Error::NotLeader { leader: Some(3) }));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_has_shut_down_neither_leads_nor_confirms_a_leader() {
+    let node = Node::start(1, &Network::default(), &timing(), Disk::new()).await;
+    assert_eq!(node.group.is_founded().await, Ok(false));
+    node.group.found_cluster([(1, peer(1))].into()).await.unwrap();
+    node.leads().await;
+    assert!(node.send(node.post(1, "/raft/term").await).await.is_ok());
+    node.group.shutdown().await.unwrap();
+    assert!(node.send(node.post(1, "/raft/term").await).await.is_err());
+    assert!(matches!(node.group.read_index().await, Err(Error::NoLeader(_))));
+    let outcome = node.propose(&node.command(Vec::new())).await;
+    assert!(matches!(outcome, ProposalOutcome::Unknown(_)), "{outcome:?}");
 }

@@ -1,5 +1,8 @@
 //! The log stays short, and keeps what somebody needs.
 
+use std::collections::BTreeSet;
+use std::time::Duration;
+
 use super::node::{Node, timing};
 use super::{a_while, until};
 use crate::raft::{HoldLimit, Timing};
@@ -15,7 +18,7 @@ async fn write_until_purged(node: &Node, index: u64, bytes: usize) {
             return;
         }
         node.fill(1, bytes).await;
-        tokio::time::sleep(std::time::Duration::from_millis(2)).await;
+        tokio::time::sleep(Duration::from_millis(2)).await;
     }
     panic!("the log is not purged up to {index}: {:?}", node.group.status());
 }
@@ -29,6 +32,15 @@ async fn the_log_is_purged_by_its_entries_except_for_those_that_stay() {
         status.snapshot_index - status.purged_index == 5
     };
     until("five entries stay behind the snapshot", keeps_five).await;
+    a_while().await;
+    let snapshot = leader.group.status().snapshot_index;
+    let mut snapshots = BTreeSet::new();
+    for _ in 0..20 {
+        leader.fill(1, 10).await;
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        snapshots.insert(leader.group.status().snapshot_index);
+    }
+    assert!(snapshots.range(snapshot + 1..).count() <= 4, "{snapshots:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -102,4 +114,21 @@ async fn an_operators_purge_ends_a_hold_and_leaves_no_older_checkpoint() {
     leader.network.held.send_replace("");
     until("the log is purged", || leader.group.status().purged_index == upto).await;
     learner.catches_up(&leader).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hold_ends_before_the_log_fills_the_disk_and_its_follower_gets_a_newer_snapshot() {
+    let leader = Node::leader(&Timing { log_bytes: 50_000, ..timing() }).await;
+    leader.purge_all().await;
+    leader.network.held.send_replace("/raft/snapshot");
+    let learner = leader.add(2).await;
+    until("the transfer begins", || leader.group.holds_log(u64::MAX)).await;
+    leader.fill(10, 10_000).await;
+    assert_eq!(leader.group.lost_hold(), None);
+    leader.group.note_free_space(1000);
+    leader.fill(1, 10).await;
+    until("the hold ends", || leader.group.lost_hold() == Some((2, HoldLimit::Disk))).await;
+    leader.network.held.send_replace("");
+    learner.catches_up(&leader).await;
+    until("the loss is forgotten", || leader.group.lost_hold().is_none()).await;
 }

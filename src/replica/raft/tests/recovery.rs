@@ -209,3 +209,18 @@ async fn a_stopped_node_gets_the_checks_of_a_start() {
         assert_eq!(corrupt_part(check_stopped_log(&stopped)), corrupt);
     }
 }
+
+/// The state has reached the disk with an entry of a new leader, and the log has lost that entry in a power cut.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_starts_with_a_state_whose_last_entry_has_replaced_one_in_its_log() {
+    let (disk, mut log) = unapplied().await;
+    replay(&disk, &log, 0..2);
+    let replaced = Entry { log_id: log_id(3, 2), payload: EntryPayload::Blank };
+    Replay::new(&disk.state).unwrap().apply(&[replaced.into()], |_, _, _| true).unwrap();
+    log.save_vote(&Vote::new(3, 1)).await.unwrap();
+    log.close().unwrap();
+    let node = Node::start(1, &Network::default(), &timing(), disk).await;
+    assert_eq!(node.group.is_founded().await, Ok(true));
+    node.leads().await;
+    assert_eq!(written(&*node.disk.state.view()), [1]);
+}

@@ -1,23 +1,29 @@
 //! What a replica tells the layers above it.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kvdb_rows::encoding;
 use kvdb_rows::error::Error;
 use kvdb_rows::kv::{DIRECTORY, Record, Row, Table, Write};
+use openraft::ServerState::{Follower, Leader};
+use openraft::async_runtime::WatchReceiver;
+use tokio::sync::watch;
 
 use super::node::{Node, row, timing};
 use super::until;
-use crate::raft::types::Vote;
-use crate::raft::{Leadership, Notice, ProposalOutcome, Received, applied_index, wire};
+use crate::raft::status::{HeardLeader, follow_leadership, has_everything};
+use crate::raft::types::{Metrics, Vote, log_id};
+use crate::raft::{Leadership, Notice, ProposalOutcome, RaftStatus, Received, applied_index, wire};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_sole_voter_knows_by_itself_that_its_state_is_current() {
     let leader = Node::leader(&timing()).await;
     let learner = leader.add(2).await;
     learner.catches_up(&leader).await;
-    assert_eq!((leader.group.state_age(), leader.group.quorum_age()), (Some(Duration::ZERO), None));
+    until("the leader is current", || leader.group.state_age() == Some(Duration::ZERO)).await;
+    assert_eq!(leader.group.quorum_age(), None);
     assert_eq!(learner.group.state_age(), None);
     learner.group.note_current(Instant::now() - Duration::from_secs(3));
     assert!(learner.group.state_age() >= Some(Duration::from_secs(3)));
@@ -47,28 +53,37 @@ async fn each_start_of_a_leader_is_a_new_term_that_its_followers_count() {
     assert_eq!([&leader, &learner].map(|node| node.group.log_end_as_leader()), [Some(end), None]);
 }
 
-#[test]
-fn a_leader_whose_disk_hangs_reports_the_successor_that_it_has_heard() {
-    use crate::raft::RaftStatus;
-    use crate::raft::status::HeardLeader;
-    use crate::raft::types::Metrics;
-
-    let metrics = Metrics {
-        state: openraft::ServerState::Leader,
-        current_term: 5,
-        current_leader: Some(1),
-        ..Metrics::new_initial(1)
-    };
-    let heard = HeardLeader::default();
-    for (vote, expected) in [
-        (Vote::new_committed(5, 1), ("leader", Some(1), 5)),
-        (Vote::new(6, 2), ("leader", Some(1), 5)),
-        (Vote::new_committed(7, 3), ("follower", Some(3), 7)),
-        (Vote::new_committed(6, 2), ("follower", Some(3), 7)),
+/// Such a leader cannot store the newer vote, so openraft does not report it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_whose_disk_hangs_reports_the_successor_that_it_has_heard() {
+    let node = Node::leader(&timing()).await;
+    let (raft, term) = (node.group.raft().clone(), node.leads().await);
+    let (heard, leadership) = (HeardLeader::default(), Arc::<watch::Sender<Leadership>>::default());
+    tokio::spawn(follow_leadership(raft.clone(), heard.clone(), Arc::clone(&leadership)));
+    for (vote, state, leader, later) in [
+        (Vote::new_committed(term, 1), "leader", 1, 0),
+        (Vote::new(term + 1, 2), "leader", 1, 0),
+        (Vote::new_committed(term + 2, 3), "follower", 3, 2),
+        (Vote::new_committed(term + 1, 2), "follower", 3, 2),
     ] {
         heard.note(vote);
-        let status = RaftStatus::new(&metrics, 0, &heard);
-        assert_eq!((status.state, status.leader, status.term), expected, "{vote}");
+        let status = RaftStatus::new(&raft.metrics().borrow_watched(), 0, &heard);
+        assert_eq!((status.state, status.leader, status.term), (state, Some(leader), term + later));
+        let (own_term, begun) = if later == 0 { (Some(term), 1) } else { (None, 2) };
+        let expected = Leadership { leader: Some(leader), own_term, begun };
+        until("the leadership is reported", || *leadership.borrow() == expected).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sole_voter_has_everything_only_as_the_leader_and_after_an_entry_of_its_own() {
+    let node = Node::leader(&timing()).await;
+    let metrics = node.group.raft().metrics().borrow_watched().clone();
+    let last_applied = Some(log_id(metrics.current_term, 9));
+    for (state, later, expected) in [(Leader, 0, true), (Leader, 1, false), (Follower, 0, false)] {
+        let current_term = metrics.current_term + later;
+        let metrics = Metrics { state, current_term, last_applied, ..metrics.clone() };
+        assert_eq!(has_everything(&metrics), expected, "{state:?}, {later}");
     }
 }
 

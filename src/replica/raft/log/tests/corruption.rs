@@ -157,13 +157,13 @@ async fn damage_in_an_older_file_and_a_missing_file_are_refused() {
     assert!(is_corrupt(LogStore::open_with(dir.path(), small_segments())));
     fs::write(middle, bytes.get(..end - 3).unwrap()).unwrap();
     assert!(is_corrupt(LogStore::open_with(dir.path(), small_segments())));
+    fs::write(middle, bytes).unwrap();
     for missing in [middle, files.first().unwrap()] {
         let moved = dir.path().join("moved");
         fs::rename(missing, &moved).unwrap();
         assert!(is_corrupt(LogStore::open_with(dir.path(), small_segments())));
         fs::rename(&moved, missing).unwrap();
     }
-    fs::write(middle, bytes).unwrap();
     let mut store = LogStore::open_with(dir.path(), small_segments()).unwrap();
     assert_eq!(all(&mut store).await, entries(0..40));
 }
@@ -332,4 +332,17 @@ async fn segments_that_overlap_are_refused() {
     fs::copy(&second, long.path().join(SEGMENTS).join(second.file_name().unwrap())).unwrap();
     let error = LogStore::open(long.path()).map(drop).unwrap_err().to_string();
     assert!(error.contains("the segment before it ends at"), "{error}");
+}
+
+#[tokio::test]
+async fn a_missing_file_after_the_purged_entries_is_refused() {
+    let dir = dir();
+    let mut store = LogStore::open_with(dir.path(), small_segments()).unwrap();
+    for index in 0..40 {
+        append(&mut store, entries(index..index + 1)).await;
+    }
+    store.purge(log_id(1, 1)).await.unwrap();
+    drop(store);
+    fs::remove_file(&segments(dir.path())[0]).unwrap();
+    assert!(is_corrupt(LogStore::open_with(dir.path(), small_segments())));
 }

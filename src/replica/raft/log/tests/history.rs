@@ -84,3 +84,46 @@ async fn a_deleted_file_and_an_old_copy_over_a_file_are_noticed() {
         assert_eq!([store.lost_file(), store.lost_file()], [Some(file.clone()), Some(file)]);
     }
 }
+
+#[tokio::test]
+async fn a_deleted_file_is_noticed_among_newer_ones() {
+    let dir = dir();
+    let mut store = LogStore::open_with(dir.path(), small_segments()).unwrap();
+    for index in 0..40 {
+        append(&mut store, entries(index..index + 1)).await;
+    }
+    let oldest = segments(dir.path()).remove(0);
+    fs::remove_file(&oldest).unwrap();
+    assert_eq!(store.lost_file(), Some(oldest));
+}
+
+#[tokio::test]
+async fn a_truncation_of_all_entries_ends_the_log_at_the_purged_one() {
+    let dir = dir();
+    let mut store = LogStore::open(dir.path()).unwrap();
+    append(&mut store, entries(0..8)).await;
+    store.purge(log_id(1, 4)).await.unwrap();
+    store.truncate_after(Some(log_id(1, 4))).await.unwrap();
+    assert_eq!(store.get_log_state().await.unwrap().last_log_id, Some(log_id(1, 4)));
+}
+
+#[tokio::test]
+async fn an_entry_differs_from_one_with_its_id_if_either_has_another_command() {
+    let dir = dir();
+    let mut store = LogStore::open(dir.path()).unwrap();
+    let blank = |index| Entry { log_id: log_id(1, index), payload: EntryPayload::Blank };
+    append(&mut store, vec![blank(0), command(1, 1, vec![1])]).await;
+    for (other, differs) in [
+        (blank(0), false),
+        (command(1, 0, vec![1]), true),
+        (blank(1), true),
+        (command(1, 1, vec![1]), false),
+        (command(1, 1, vec![2]), true),
+        (command(2, 1, vec![2]), false),
+        (command(1, 2, vec![2]), false),
+    ] {
+        let other = wire::Entry::from(other);
+        let expected = differs.then_some(other.log_id);
+        assert_eq!(store.first_differing(std::slice::from_ref(&other)), Ok(expected), "{other:?}");
+    }
+}
