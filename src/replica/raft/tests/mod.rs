@@ -9,6 +9,8 @@ mod peers;
 mod purges;
 mod recovery;
 mod reports;
+#[cfg(target_os = "linux")]
+mod syncs;
 
 use std::time::{Duration, Instant};
 

@@ -65,10 +65,14 @@ async fn a_nearly_full_disk_shortens_the_log_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_log_is_kept_for_the_backup_from_the_start() {
-    let leader = Node::leader(&Timing { has_backup: true, ..short_log() }).await;
-    leader.fill(40, 10).await;
-    until("a snapshot is taken", || leader.group.status().snapshot_index > 20).await;
+async fn the_log_is_kept_for_the_backup_from_each_start() {
+    let timing = Timing { has_backup: true, ..short_log() };
+    let leader = Node::leader(&timing).await;
+    leader.fill(20, 10).await;
+    let leader = leader.restart(&timing).await;
+    leader.leads().await;
+    leader.fill(20, 10).await;
+    until("a snapshot is taken", || leader.group.status().snapshot_index > 30).await;
     a_while().await;
     assert_eq!(leader.group.status().purged_index, 0);
     leader.group.hold_for_backup(Some(12));
