@@ -121,10 +121,12 @@ impl Cluster {
         for _ in 0..3 {
             let (leader, mut minority, _) = self.split();
             minority[0] = leader;
-            match self.random.u8(..4) {
+            match self.random.u8(..5) {
                 0 => minority.iter().for_each(|id| self.crash(*id, true)),
                 1 => minority.iter().for_each(|id| self.pause(*id, 2 * RECOVERY)),
                 2 => self.isolate(&minority),
+                // The followers still hear this leader, so it must let them elect another.
+                3 => self.block(&self.ids(), &[leader], Block::All),
                 _ => {
                     self.break_disk(leader);
                     assert!(self.run_until(RECOVERY, |own| own.has_failed(leader)));
@@ -137,6 +139,18 @@ impl Cluster {
             self.heal();
             self.run(1000);
         }
+    }
+
+    /// A handover and an election succeed although their syncs together take longer than the election timeout.
+    pub(super) fn slow_elections(&mut self) {
+        let ((_, minority, _), all) = (self.split(), self.ids());
+        let successor = minority[0];
+        self.slow_syncs(&all, 600);
+        self.expect(Change::HandOver(successor), "");
+        assert_eq!(self.wait_for_commit(), successor);
+        self.slow_syncs(&all, 1000);
+        self.crash(successor, true);
+        assert!(self.commits_within(2 * RECOVERY), "the elections interrupt each other");
     }
 
     /// A change that would end the writes is refused, even if the voter that it needs has only just died. Its remedy succeeds.

@@ -123,7 +123,7 @@ fn simulate_checked(seed: u64) -> Result<String, String> {
 
 #[test]
 fn fixed_seeds_pass_and_reach_every_rare_state_ci() {
-    let traces = search(0..72, Duration::MAX, simulate_checked)
+    let traces = search(0..80, Duration::MAX, simulate_checked)
         .unwrap_or_else(|failure| panic!("{failure}"));
     assert_eq!(report(&traces), []);
 }

@@ -12,12 +12,13 @@ pub(super) const RECOVERY: u64 = 15_000;
 const LONG_ELECTION: u64 = 10_000;
 
 /// The scenarios that random faults would hardly ever produce, or in which more must hold than under those.
-const INCIDENTS: [fn(&mut Cluster); 9] = [
+const INCIDENTS: [fn(&mut Cluster); 10] = [
     Cluster::distant_reads,
     Cluster::reads_at_new_leaders,
     Cluster::half_of_the_voters,
     Cluster::faulty_minority,
     Cluster::lost_leader,
+    Cluster::slow_elections,
     Cluster::guarded_changes,
     Cluster::replaced_voter,
     Cluster::forgetful_voters,
