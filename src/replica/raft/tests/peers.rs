@@ -3,12 +3,14 @@
 use http::StatusCode;
 use kvdb_rows::error::Error;
 use kvdb_rows::version::VERSION;
+use openraft::storage::RaftLogStorage;
 
 use super::network::Network;
 use super::node::{Disk, Node, peer, timing};
 use super::{a_while, until};
 use crate::peer::{Peer, PeerIdentity};
 use crate::raft::ProposalOutcome;
+use crate::raft::types::Vote;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_route_refuses_a_request_that_is_not_from_this_cluster_for_this_disk() {
@@ -104,4 +106,23 @@ async fn a_node_that_has_shut_down_neither_leads_nor_confirms_a_leader() {
     assert!(matches!(node.group.read_index().await, Err(Error::NoLeader(_))));
     let outcome = node.propose(&node.command(Vec::new())).await;
     assert!(matches!(outcome, ProposalOutcome::Unknown(_)), "{outcome:?}");
+}
+
+/// Only a leader that has started from an old copy of its disk hears of a later victory of its own.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_does_not_take_back_a_later_term_that_it_has_forgotten() {
+    for is_purged in [false, true] {
+        let leader = Node::leader(&timing()).await;
+        if is_purged {
+            leader.purge_all().await;
+        }
+        let disk = Disk::new();
+        disk.open_log().save_vote(&Vote::new_committed(9, 1)).await.unwrap();
+        let _learner = Node::start(2, &leader.network, &timing(), disk).await;
+        // The change may lose its leader.
+        _ = leader.group.add_learner(2, peer(2)).await;
+        until("the leader hears of the term", || leader.group.log.term().unwrap() >= 9).await;
+        a_while().await;
+        assert_ne!(leader.group.leadership().borrow().own_term, Some(9));
+    }
 }
