@@ -257,7 +257,9 @@ impl BucketQueue {
     }
 
     /// Lets the request of this run go first, since it has waited already. Returns true if the queue must be scheduled.
-    pub(super) fn resume(&self, run: u64) -> bool {
+    ///
+    /// With `may_wait`, a queue with a command in flight is not scheduled, because that command's outcome will do it.
+    pub(super) fn resume(&self, run: u64, may_wait: bool) -> bool {
         let mut inner = self.inner.lock();
         let position = inner.loading.iter().position(|own| own.run == run);
         if let Some(queued) = position.and_then(|position| inner.loading.remove(position)) {
@@ -265,7 +267,7 @@ impl BucketQueue {
             let earlier = first.iter().take_while(|own| own.run > 0 && !own.is_line()).count();
             first.insert(earlier, queued);
         }
-        inner.wants_turn()
+        (!may_wait || inner.in_flight.is_empty()) && inner.wants_turn()
     }
 
     /// Answers all requests that came before a time and have no outcome yet.
