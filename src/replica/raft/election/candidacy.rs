@@ -121,6 +121,25 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_leader_that_has_resigned_abstains_for_a_limited_time() {
+        let candidacy = Candidacy::new(Arc::default());
+        candidacy.abstain();
+        advance(3 * HANDOVER_TIME - MS).await;
+        assert!(candidacy.must_wait(2, MS) && candidacy.must_wait(3, MS));
+        advance(MS).await;
+        assert!(!candidacy.must_wait(2, MS));
+    }
+
+    #[test]
+    fn a_voter_is_awaited_only_while_a_request_for_its_vote_is_in_flight() {
+        let candidacy = Candidacy::new(Arc::default());
+        let request = candidacy.request(2);
+        assert_eq!([2, 3].map(|voter| candidacy.awaits(voter)), [true, false]);
+        drop(request);
+        assert!(!candidacy.awaits(2));
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_leader_waits_for_its_successor_for_a_limited_time() {
         let candidacy = Candidacy::new(Arc::default());
         candidacy.note_handover(Some(2));

@@ -4,6 +4,7 @@ use fastrand::Rng;
 
 use super::cluster::Cluster;
 use super::network::Block;
+use super::observer::membership;
 use crate::peer::NodeId;
 
 /// A healed cluster must commit, and all members must catch up, within this time. A request for a vote may hang for 10 s.
@@ -51,6 +52,9 @@ pub(super) fn run(seed: u64) {
     }
     if !cluster.has_lost_history {
         cluster.recover();
+    }
+    if incident.is_none() && !tests_elections {
+        cluster.elect_after_faults();
     }
 }
 
@@ -101,6 +105,29 @@ impl Cluster {
             self.observer.check_term_changes(self.state(id));
         }
         self.trace(format_args!("all members have all writes"));
+    }
+
+    /// No fault leaves a voter unable to win an election. It must win here, because only a bare majority has the last write.
+    fn elect_after_faults(&mut self) -> Option<()> {
+        // A change of the members may still be waiting for its turn or for its checks.
+        self.run(4000);
+        let leader = self.wait_for_commit();
+        let (_, sets) = membership(self.group(leader)?);
+        let [voters] = &sets[..] else { return None };
+        let mut others = Vec::from_iter(voters.iter().copied().filter(|id| *id != leader));
+        // Two voters have no majority without their leader. A learner can lead if it was removed and added again at once.
+        if others.len() < 2 || !voters.contains(&leader) {
+            return None;
+        }
+        self.random.shuffle(&mut others);
+        self.isolate(&others[voters.len() / 2..]);
+        self.run(100);
+        self.wait_for_commit();
+        self.crash(leader, true);
+        self.network.0.lock().blocks.clear();
+        // A leader that has resigned leaves the elections to the others for some seconds.
+        assert!(self.commits_within(2 * RECOVERY), "a voter cannot win an election");
+        Some(())
     }
 
     /// A leader whose process has ended must be replaced early, and one that only pauses must not.

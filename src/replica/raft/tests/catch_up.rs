@@ -7,6 +7,8 @@ use kvdb_rows::version::VERSION;
 
 use super::node::{Node, row, timing, version_row};
 use super::{a_while, until};
+use crate::raft::applied::check_position;
+use crate::raft::types::Snapshot;
 use crate::raft::{CHECKPOINT, Notice, Received};
 
 const SNAPSHOT: &str = "/raft/snapshot";
@@ -161,4 +163,31 @@ async fn a_member_stops_rather_than_store_a_version_for_which_it_cannot_prepare(
             assert_eq!(leader.group.status().leader, None);
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn under_writes_each_checkpoint_has_its_true_position_and_serves_its_receiver() {
+    let leader = Node::leader(&timing()).await;
+    let writes = async {
+        loop {
+            leader.fill(1, 100).await;
+        }
+    };
+    let transfers = async {
+        for _ in 0..5 {
+            let Snapshot { meta, snapshot } =
+                leader.group.state_machine.build_checkpoint().await.unwrap();
+            assert_eq!(check_position(&*snapshot.view().unwrap(), &meta), Ok(()));
+        }
+        leader.purge_all().await;
+        let learner = leader.add(2).await;
+        let joined = leader.applied();
+        until("the learner has joined", || learner.applied() >= joined).await;
+        let last = learner.replace_state(learner.checkpoint_of(1)).await.unwrap();
+        assert!(last > joined && learner.applied() >= last);
+        learner
+    };
+    let learner = tokio::select! { learner = transfers => learner, never = writes => never };
+    leader.group.append_nothing().await.unwrap();
+    learner.catches_up(&leader).await;
 }
