@@ -106,6 +106,15 @@ fn small_segments() -> Options {
     Options { segment_bytes: 700, ..Options::default() }
 }
 
+/// Writes the entries 0 to 39, each in a frame of its own.
+async fn log_of_many_files(dir: &Path) -> LogStore {
+    let mut store = LogStore::open_with(dir, small_segments()).unwrap();
+    for index in 0..40 {
+        append(&mut store, entries(index..index + 1)).await;
+    }
+    store
+}
+
 async fn all(store: &mut LogStore) -> Vec<Entry> {
     store.try_get_log_entries(..).await.unwrap()
 }

@@ -60,7 +60,7 @@ pub(super) fn version_row(version: u32) -> Write {
     Write { row: Row::cluster_version(), value: Some(version.to_string().into()) }
 }
 
-/// What a node keeps when it stops.
+/// The files and the open state of a node, which outlast a restart.
 pub(super) struct Disk {
     pub(super) state: Arc<State>,
     /// The versions for which the node has prepared. It refuses those after 99.

@@ -15,7 +15,7 @@ use crate::raft::types::Vote;
 #[tokio::test(flavor = "multi_thread")]
 async fn every_route_refuses_a_request_that_is_not_from_this_cluster_for_this_disk() {
     let node = Node::leader(&timing()).await;
-    let strangers = [
+    let senders = [
         ("c", "other secret", 1, "disk-1", StatusCode::UNAUTHORIZED),
         ("d", "secret", 1, "disk-1", StatusCode::FORBIDDEN),
         ("c", "secret", 3, "disk-1", StatusCode::FORBIDDEN),
@@ -23,7 +23,7 @@ async fn every_route_refuses_a_request_that_is_not_from_this_cluster_for_this_di
     ];
     let routes = "append stream vote pre-vote transfer snapshot term inventory checkpoint";
     for route in routes.split(' ') {
-        for (cluster, secret, to, disk, status) in strangers {
+        for (cluster, secret, to, disk, status) in senders {
             let sender = PeerIdentity::new(2, "disk-2".into(), Some(cluster.into()), secret);
             let request = node.post(1, &format!("/raft/{route}")).await;
             let request = request.headers(sender.headers(to, disk).unwrap());

@@ -23,6 +23,15 @@ async fn write_until_purged(node: &Node, index: u64, bytes: usize) {
     panic!("the log is not purged up to {index}: {:?}", node.group.status());
 }
 
+/// Adds a learner that needs a snapshot, and holds up its transfer.
+async fn begin_transfer(leader: &Node) -> Node {
+    leader.purge_all().await;
+    leader.network.held.send_replace("/raft/snapshot");
+    let learner = leader.add(2).await;
+    until("the transfer begins", || !leader.network.sizes("/raft/snapshot").is_empty()).await;
+    learner
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_log_is_purged_by_its_entries_except_for_those_that_stay() {
     let leader = Node::leader(&short_log()).await;
@@ -86,10 +95,7 @@ async fn the_log_is_kept_for_the_backup_from_each_start() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_log_is_kept_for_a_follower_from_its_snapshot_until_it_has_caught_up() {
     let leader = Node::leader(&short_log()).await;
-    leader.purge_all().await;
-    leader.network.held.send_replace("/raft/snapshot");
-    let learner = leader.add(2).await;
-    until("the transfer begins", || !leader.network.sizes("/raft/snapshot").is_empty()).await;
+    let learner = begin_transfer(&leader).await;
     let held = leader.group.state_machine.compaction().oldest_hold().unwrap();
     leader.fill(30, 10).await;
     leader.network.held.send_replace("/raft/stream");
@@ -107,10 +113,7 @@ async fn the_log_is_kept_for_a_follower_from_its_snapshot_until_it_has_caught_up
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operators_purge_ends_a_hold_and_leaves_no_older_checkpoint() {
     let leader = Node::leader(&timing()).await;
-    leader.purge_all().await;
-    leader.network.held.send_replace("/raft/snapshot");
-    let learner = leader.add(2).await;
-    until("the transfer begins", || leader.group.holds_log(u64::MAX)).await;
+    let learner = begin_transfer(&leader).await;
     leader.fill(3, 10).await;
     let upto = leader.applied() - 1;
     leader.group.purge(upto).await.unwrap();
@@ -123,10 +126,7 @@ async fn an_operators_purge_ends_a_hold_and_leaves_no_older_checkpoint() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hold_ends_before_the_log_fills_the_disk_and_its_follower_gets_a_newer_snapshot() {
     let leader = Node::leader(&Timing { log_bytes: 50_000, ..timing() }).await;
-    leader.purge_all().await;
-    leader.network.held.send_replace("/raft/snapshot");
-    let learner = leader.add(2).await;
-    until("the transfer begins", || leader.group.holds_log(u64::MAX)).await;
+    let learner = begin_transfer(&leader).await;
     leader.fill(10, 10_000).await;
     assert_eq!(leader.group.lost_hold(), None);
     leader.group.note_free_space(1000);

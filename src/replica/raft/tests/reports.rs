@@ -1,4 +1,4 @@
-//! What a replica tells the layers above it.
+//! The status, the notices and the marks that a replica reports to the layers above it.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

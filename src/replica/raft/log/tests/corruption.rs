@@ -141,11 +141,7 @@ async fn file_cut_at_any_length_holds_the_first_entries() {
 #[tokio::test]
 async fn damage_in_an_older_file_and_a_missing_file_are_refused() {
     let dir = dir();
-    let mut store = LogStore::open_with(dir.path(), small_segments()).unwrap();
-    for index in 0..40 {
-        append(&mut store, entries(index..index + 1)).await;
-    }
-    drop(store);
+    drop(log_of_many_files(dir.path()).await);
     forget_note(dir.path());
     let files = segments(dir.path());
     let middle = files.get(files.len() / 2).unwrap();
@@ -337,10 +333,7 @@ async fn segments_that_overlap_are_refused() {
 #[tokio::test]
 async fn a_missing_file_after_the_purged_entries_is_refused() {
     let dir = dir();
-    let mut store = LogStore::open_with(dir.path(), small_segments()).unwrap();
-    for index in 0..40 {
-        append(&mut store, entries(index..index + 1)).await;
-    }
+    let mut store = log_of_many_files(dir.path()).await;
     store.purge(log_id(1, 1)).await.unwrap();
     drop(store);
     fs::remove_file(&segments(dir.path())[0]).unwrap();

@@ -88,10 +88,7 @@ async fn a_deleted_file_and_an_old_copy_over_a_file_are_noticed() {
 #[tokio::test]
 async fn a_deleted_file_is_noticed_among_newer_ones() {
     let dir = dir();
-    let mut store = LogStore::open_with(dir.path(), small_segments()).unwrap();
-    for index in 0..40 {
-        append(&mut store, entries(index..index + 1)).await;
-    }
+    let store = log_of_many_files(dir.path()).await;
     let oldest = segments(dir.path()).remove(0);
     fs::remove_file(&oldest).unwrap();
     assert_eq!(store.lost_file(), Some(oldest));
