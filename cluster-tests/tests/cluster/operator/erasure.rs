@@ -27,7 +27,7 @@ impl Site {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_compaction_erases_old_values_under_load_and_keeps_the_backup_whole() {
+async fn a_compaction_erases_old_values_under_load_and_keeps_the_backup_whole_heavy() {
     let scenario = Scenario::begin("erasure");
     let launch = Launch::of(3).flag("--backup-to", scenario.dir().join("store").display());
     let mut site = Site::launch(scenario, launch).await;
