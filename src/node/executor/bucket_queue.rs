@@ -258,16 +258,18 @@ impl BucketQueue {
 
     /// Lets the request of this run go first, since it has waited already. Returns true if the queue must be scheduled.
     ///
-    /// With `may_wait`, a queue with a command in flight is not scheduled, because that command's outcome will do it.
+    /// With `may_wait`, a queue with a command in flight is not scheduled, because that command's outcome will do it. It is scheduled
+    /// anyway if all places for loading were taken, since the disk would otherwise idle until then.
     pub(super) fn resume(&self, run: u64, may_wait: bool) -> bool {
         let mut inner = self.inner.lock();
+        let waits = may_wait && !inner.in_flight.is_empty() && inner.loading.len() < LOADING_MAX;
         let position = inner.loading.iter().position(|own| own.run == run);
         if let Some(queued) = position.and_then(|position| inner.loading.remove(position)) {
             let first = &mut inner.waiting.singles.first;
             let earlier = first.iter().take_while(|own| own.run > 0 && !own.is_line()).count();
             first.insert(earlier, queued);
         }
-        (!may_wait || inner.in_flight.is_empty()) && inner.wants_turn()
+        !waits && inner.wants_turn()
     }
 
     /// Answers all requests that came before a time and have no outcome yet.
