@@ -149,6 +149,18 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_message_is_outdated_only_if_its_sender_has_led_a_later_term_of_which_entries_are_applied()
+    {
+        let vote = |term, node| Vote { term, node, committed: true };
+        for (applied_term, voted_for, is_outdated) in [(4, 1, true), (3, 1, false), (4, 2, false)] {
+            let applied = Mutex::new(Some(LogId { term: applied_term, index: 9 }));
+            let node = Divergence { applied, ..Divergence::default() };
+            let found = node.is_from_earlier_term(vote(3, 1), Some(vote(4, voted_for)));
+            assert_eq!(found, is_outdated, "{applied_term}, {voted_for}");
+        }
+    }
+
     #[tokio::test]
     async fn another_command_under_a_known_id_is_evidence_unless_its_sender_was_replaced() {
         use openraft::storage::RaftLogStorage;
