@@ -104,6 +104,13 @@ mod tests {
     use super::*;
 
     #[test]
+    fn questions_overlap_only_between_distant_nodes() {
+        let spacings = [1, 2, 32].map(|ms| question_spacing(Duration::from_millis(ms)));
+        let expected = [None, Some(Duration::from_micros(125)), Some(Duration::from_millis(2))];
+        assert_eq!(spacings, expected);
+    }
+
+    #[test]
     fn a_majority_must_have_no_newer_term() {
         let cases: [(&[Option<u64>], bool); 9] = [
             (&[], true),

@@ -3,6 +3,7 @@
 use http::StatusCode;
 use kvdb_rows::error::Error;
 use kvdb_rows::version::VERSION;
+use openraft::raft::TransferLeaderRequest;
 use openraft::storage::RaftLogStorage;
 
 use super::network::Network;
@@ -91,6 +92,30 @@ async fn a_leader_that_resigns_follows_its_successor() {
     for node in [&leader, &second] {
         node.catches_up(&third).await;
         assert_eq!(node.group.read_index().await, Err(Error::NotLeader { leader: Some(3) }));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_handover_succeeds_only_if_the_chosen_voter_takes_over() {
+    for winner in [2, 3] {
+        let leader = Node::leader(&timing()).await;
+        let voters = [leader.add_voter(2).await, leader.add_voter(3).await];
+        for voter in &voters {
+            voter.catches_up(&leader).await;
+        }
+        leader.network.held.send_replace("/raft/transfer");
+        let vote = Vote::new_committed(leader.group.status().term, 1);
+        let election = async {
+            until("the handover has begun", || !leader.network.sizes("/raft/transfer").is_empty())
+                .await;
+            for voter in &voters {
+                let request = TransferLeaderRequest::new(vote, winner, None);
+                voter.group.raft.handle_transfer_leader(request).await.unwrap().unwrap();
+            }
+        };
+        let (handover, ()) = tokio::join!(leader.group.transfer_leader(2), election);
+        let lost = Error::Conflict("node 2 did not take over: node 3 leads".to_owned());
+        assert_eq!(handover, if winner == 2 { Ok(()) } else { Err(lost) });
     }
 }
 
