@@ -21,6 +21,10 @@ pub fn check_log(log: &LogStore, applied: u64, identity: &Identity) -> Result<()
 pub fn check_stopped_log(stopped: &StoppedState) -> Result<()> {
     let data = stopped.data();
     let identity = data.identity()?.ok_or_else(|| Error::corrupt("IDENTITY", "missing"))?;
+    if !data.log().try_exists()? {
+        let detail = format!("{} is missing: copy the whole data directory", data.log().display());
+        return Err(Error::corrupt("raft log", detail));
+    }
     let log = LogStore::open_read_only(&data.log())?;
     check_log(&log, applied_index(&*stopped.view())?, &identity)
 }

@@ -207,6 +207,10 @@ async fn a_stopped_node_gets_the_checks_of_a_start() {
         drop(data);
         let stopped = StoppedState::open(folder.path()).unwrap();
         assert_eq!(corrupt_part(check_stopped_log(&stopped)), corrupt);
+        if has_identity {
+            std::fs::remove_dir_all(stopped.data().log()).unwrap();
+            assert_eq!(corrupt_part(check_stopped_log(&stopped)), "raft log");
+        }
     }
 }
 
