@@ -1,8 +1,8 @@
 //! The one place where a transaction meets indexes, triggers, locks and work queues.
 //!
 //! Every write of a key passes through [`Transaction::write_key`], which updates all rows that are derived from keys. A new kind of
-//! derived row is a file in this folder and one call there. If its rows need a table of their own, add that to
-//! [`Table`].
+//! derived row is a file in this folder, one call there, and a new cluster version, because an older leader would not keep the row
+//! up to date. If its rows need a table of their own, add that to [`Table`].
 
 mod catalog;
 mod ceiling;
