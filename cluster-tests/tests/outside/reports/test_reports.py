@@ -101,7 +101,15 @@ def db(sh, tmp_path):
 
 
 def test_every_block_has_a_test():
-    assert len(code_blocks(PAGE, "sh")) == 6, "run the new block in one of these tests"
+    assert len(code_blocks(PAGE, "sh")) == 7, "run the new block in one of these tests"
+
+
+def test_the_sample_data_gives_the_report_that_the_guide_shows(sh, node, tmp_path):
+    sample, report = code_blocks(PAGE, "sh")[:2]
+    # The fixture has already created `shop`.
+    sh((sample + report).replace("localhost:7411", node.url).replace("shop", "sample"))
+    [row] = (tmp_path / "revenue.csv").read_text().splitlines()
+    assert f"here `{row}`." in PAGE
 
 
 def test_reports_and_the_masked_copy_agree_with_sqlite(db, sh, http, tmp_path):
