@@ -326,9 +326,10 @@ impl Config {
             .unwrap_or_else(|| (self.state_memory_bytes() / 32).clamp(32 << 20, 128 << 20))
     }
 
-    /// The number of scripts that may run for long at the same time.
+    /// The number of scripts that are known to be long and may run at the same time. If many of them shared
+    /// each processor, they would all reach their time limit together, and so would their retries.
     pub fn slow_scripts_max(&self) -> usize {
-        self.executor_threads.max(8)
+        self.executor_threads.min(processors()).max(8)
     }
 
     /// The base URL at which clients reach this node, without a slash at the end.

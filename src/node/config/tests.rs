@@ -118,6 +118,16 @@ fn the_reference_survives_a_limit_beyond_the_integers_of_toml() {
     assert_eq!(back, Config { script_fuel: i64::MAX.cast_unsigned(), ..config });
 }
 
+#[test]
+fn the_slow_lane_grows_with_the_processors_and_not_beyond() {
+    let processors = std::thread::available_parallelism().unwrap().get();
+    for (threads, slow) in [(1, 8), (processors, processors.max(8)), (1000, processors.max(8))] {
+        let options = Options { executor_threads: Some(threads), ..with_data() };
+        let config = Config::settle(options, Options::default()).unwrap();
+        assert_eq!(config.slow_scripts_max(), slow, "{threads} threads");
+    }
+}
+
 /// `make reference` writes the file. Its number of threads is fixed, because the default differs by machine.
 #[test]
 fn deploy_has_the_current_reference() {

@@ -130,7 +130,7 @@ const CONFIRM_BATCH_MAX: usize = 1024;
 pub struct Settings {
     /// Threads of the fast lane.
     pub threads: usize,
-    /// Requests that may run long at the same time.
+    /// Threads of the slow lane.
     pub slow_max: usize,
     /// Running time from which on a request counts as long.
     pub slow_after: Duration,

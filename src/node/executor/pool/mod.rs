@@ -50,7 +50,10 @@ pub(super) struct Pool {
     /// Wakes the keeper, which waits until a lane lacks a thread.
     missing_thread: Condvar,
     fast_max: usize,
+    /// The threads that the slow lane keeps.
     slow_max: usize,
+    /// The long requests that may run, including first runs that began in the fast lane. As many buckets may wait for the slow lane.
+    long_max: usize,
 }
 
 #[derive(Default)]
@@ -99,6 +102,7 @@ impl Pool {
             missing_thread: Condvar::new(),
             fast_max,
             slow_max,
+            long_max: fast_max.max(slow_max),
         }
     }
 
@@ -149,8 +153,8 @@ impl Pool {
     /// Gives a bucket to the slow lane, if there is room. The calling thread must not touch the bucket any more.
     pub(super) fn hand_over(&self, queue: Arc<BucketQueue>) -> Result<()> {
         let mut lanes = self.lanes.lock();
-        // At most as many buckets wait as may run: each waits for little more than one turn of another.
-        if lanes.slow_ready.len() >= self.slow_max {
+        // With the default number of threads, each bucket waits for little more than one turn of another.
+        if lanes.slow_ready.len() >= self.long_max {
             return Err(self.full());
         }
         lanes.slow_ready.push_back(queue);
@@ -201,7 +205,7 @@ impl Pool {
                 self.slow_work.notify_one();
                 return None;
             }
-            if lanes.long() < self.slow_max
+            if lanes.long() < self.long_max
                 && let Some(queue) = lanes.slow_ready.pop_front()
             {
                 lanes.slow_running += 1;
@@ -214,7 +218,7 @@ impl Pool {
     /// Gives the calling thread's place in the fast lane to another. Fails if too many long requests run.
     pub(super) fn step_aside(&self) -> Result<()> {
         let mut lanes = self.lanes.lock();
-        if lanes.long() >= self.slow_max {
+        if lanes.long() >= self.long_max {
             return Err(self.full());
         }
         lanes.fast -= 1;
@@ -318,7 +322,7 @@ impl Pool {
     }
 
     fn full(&self) -> Error {
-        Error::Overloaded(format!("{} long scripts are running already", self.slow_max))
+        Error::Overloaded(format!("{} long scripts are running already", self.long_max))
     }
 
     /// Number of threads.
@@ -425,6 +429,31 @@ mod tests {
         assert!(matches!(pool.step_aside(), Err(Error::Overloaded(_))));
         assert_eq!(pool.end_turn(Lane::Slow), Lane::Slow);
         assert_eq!(bucket(pool.next(Lane::Slow)), 2);
+    }
+
+    #[test]
+    fn a_large_fast_lane_admits_more_long_requests_than_the_slow_lane_has_threads() {
+        let pool = Pool::new(3, 1);
+        for _ in 0..3 {
+            assert_eq!(pool.wait_for_missing_thread(), Some(Lane::Fast));
+            pool.step_aside().unwrap();
+        }
+        assert_eq!(pool.wait_for_missing_thread(), Some(Lane::Fast));
+        assert!(matches!(pool.step_aside(), Err(Error::Overloaded(_))));
+        for number in 1..=3 {
+            pool.hand_over(queue(number)).unwrap();
+        }
+        assert!(matches!(pool.hand_over(queue(4)), Err(Error::Overloaded(_))));
+
+        // Only one of the three threads remains, and it runs the waiting buckets one after the other.
+        (0..3).for_each(|_| pool.enter_slow_lane());
+        for _ in 0..2 {
+            assert!(pool.next(pool.end_turn(Lane::Slow)).is_none());
+        }
+        for number in 1..=3 {
+            assert!(!pool.lanes.lock().lacks_slow(pool.slow_max));
+            assert_eq!(bucket(pool.next(pool.end_turn(Lane::Slow))), number);
+        }
     }
 
     #[test]
