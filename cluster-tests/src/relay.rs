@@ -217,6 +217,9 @@ impl Route {
     ) -> io::Result<()> {
         let mut buffer = vec![0; CHUNK_BYTES];
         loop {
+            // The link may be throttled while the connection is idle, so the limit is chosen once bytes have arrived.
+            // One large chunk would delay the heartbeats of other connections for longer than the election timeout.
+            let _ = from.peek(&mut [0]);
             let limit = self.link()?.bits_per_second.map_or(CHUNK_BYTES, |_| THROTTLED_CHUNK_BYTES);
             let length = from.read(buffer.split_at_mut(limit).0).unwrap_or(0);
             let link = self.link()?;
@@ -257,4 +260,27 @@ impl Route {
 
 fn sleep_until(time: Instant) {
     thread::sleep(time.saturating_duration_since(Instant::now()));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn a_connection_that_was_idle_is_throttled_from_its_first_bytes() {
+        let node = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let relay = Relay::new(&Handle::current());
+        let address = relay.address(1, node.local_addr().unwrap().port());
+        let mut caller = TcpStream::connect(address).unwrap();
+        let (mut receiver, _) = node.accept().unwrap();
+        let mut buffer = vec![0; 8 * THROTTLED_CHUNK_BYTES];
+        caller.write_all(b"a").unwrap();
+        assert_eq!(receiver.read(&mut buffer).unwrap(), 1);
+
+        // A small chunk takes half a second, and the whole buffer four seconds.
+        relay.set(1, Link { bits_per_second: Some(64_000), ..Link::default() });
+        caller.write_all(&buffer).unwrap();
+        let length = receiver.read(&mut buffer).unwrap();
+        assert!(length > 0 && length < buffer.len(), "{length} bytes arrived at once");
+    }
 }
