@@ -12,6 +12,8 @@ use nix::unistd::Pid;
 
 /// Maximum time for each step.
 const LIMIT: Duration = Duration::from_secs(60);
+/// This row starts three nodes, and needs no other database.
+const ROW: &str = "transfer-spread";
 
 /// Moments at which a run is ended.
 #[derive(Clone, Copy, Debug)]
@@ -37,10 +39,9 @@ impl Run {
         let _ = fs::remove_dir_all(&dir);
         fs::create_dir_all(&dir).unwrap();
         let program = Command::new(env!("CARGO_BIN_EXE_bench"))
-            .args(["run", "--quick", "--rows", "hot-counter", "--dir"])
+            .args(["run", "--quick", "--rows", ROW, "--dir"])
             .arg(&dir)
             .stdout(Stdio::null())
-            .stderr(Stdio::null())
             .spawn();
         Run { dir, program: program.unwrap() }
     }
@@ -121,9 +122,8 @@ fn killed_supervisor_leaves_no_process_and_the_next_run_deletes_its_data() {
     run.wait_for("all processes to be gone", |run| run.started().is_empty());
     assert!(run.data().is_some(), "nobody could delete it");
     run.program = Command::new(env!("CARGO_BIN_EXE_bench"))
-        .args(["run", "--rows", "hot-counter", "--dir"])
+        .args(["run", "--rows", ROW, "--dir"])
         .arg(&run.dir)
-        .stderr(Stdio::null())
         .spawn()
         .unwrap();
     let left = run.data().unwrap();
