@@ -1,8 +1,11 @@
 //! A hot counter: one key, many clients on all nodes, and a script that adds one.
 
+use std::time::Duration;
+
 use cluster_tests::cluster::Cluster;
 use cluster_tests::launch::Launch;
 use cluster_tests::load::{Load, Request};
+use cluster_tests::node_shim::NodeShim;
 use cluster_tests::scenario::Scenario;
 
 const SCRIPT: &str = r#"
@@ -18,6 +21,8 @@ const CLIENTS: usize = 64;
 const INCREMENTS: i64 = 20_000;
 /// Increments that one commit must hold. Without execution ahead of the log it would be one, on any machine.
 const PER_COMMIT: f64 = 20.0;
+/// Increments gather while the log is synced. A fixed time keeps their number independent of the machine's disk.
+const SYNC_TIME: Duration = Duration::from_millis(20);
 
 fn increment(key: &'static str) -> impl Fn(u64) -> Request + Send + Sync + 'static {
     move |_| Request {
@@ -28,15 +33,18 @@ fn increment(key: &'static str) -> impl Fn(u64) -> Request + Send + Sync + 'stat
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn hot_counter_is_exact_and_its_increments_share_commits_timed_on_disk() {
-    // Increments gather while the log is synced, which takes no time in memory.
-    let scenario = Scenario::begin_on_disk("counter");
+async fn hot_counter_is_exact_and_its_increments_share_commits_timed_nightly() {
+    let scenario = Scenario::begin("counter");
     scenario.phase("start three nodes");
-    let mut cluster = Launch::of(3).start(&scenario).await;
+    let (shim, dir) = (NodeShim::build(scenario.dir()), scenario.dir().to_owned());
+    let places = (1..=3).map(|id| shim.place(id, dir.join(format!("node-{id}")))).collect();
+    let mut cluster = Cluster::launch_at(&Launch::of(3), dir, places);
+    cluster.ready().await;
     let leader = cluster.leader().await;
     cluster.create_bucket(leader, "counter", "").await;
     cluster.put_script(leader, "counter", "add", SCRIPT).await;
     let term = cluster.status(leader).await.term;
+    cluster.ids().into_iter().for_each(|id| shim.delay_syncs(id, SYNC_TIME));
 
     scenario.phase("64 clients on all nodes, 20,000 increments of one key");
     let before = commits(&cluster, leader).await;
