@@ -41,7 +41,6 @@ mod target;
 #[cfg(test)]
 mod tests;
 
-use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -134,7 +133,7 @@ impl Service {
         let server = &self.0;
 
         // Step 2 parses the head.
-        let (parts, body) = request.into_parts();
+        let (parts, mut body) = request.into_parts();
         let body_bytes = http_body::Body::size_hint(&body).lower();
         let mut tally = Tally::begin(server, RequestHead::new(parts, origin), body_bytes);
         let began = tally.began;
@@ -152,19 +151,20 @@ impl Service {
             let response = finish(server, head, label, response, began);
             return tally.respond(response);
         }
-        let body = match moved::forward(server, head, &target, body, began).await {
-            ControlFlow::Break(response) => return tally.respond(response),
-            ControlFlow::Continue(body) => body,
-        };
+        if let Some(response) = moved::forward(server, head, &target, &mut body, began).await {
+            let response = close_if_unread(head, &body, response);
+            return tally.respond(response);
+        }
         use_client_address(server, head);
 
         // Steps 4 and 5 run it.
         let response = match target {
-            Target::Api(route) => serve_api(server, head, route, body).await,
-            Target::App(site) => app::serve(server, head, site, body).boxed().await,
+            Target::Api(route) => serve_api(server, head, route, &mut body).await,
+            Target::App(site) => app::serve(server, head, site, &mut body).boxed().await,
         };
 
         // Step 6 completes the response.
+        let response = close_if_unread(head, &body, response);
         let response = finish(server, head, label, response, began);
         tally.respond(response)
     }
@@ -175,7 +175,7 @@ async fn serve_api(
     server: &Arc<ServerState>,
     head: &mut RequestHead,
     route: Result<&'static Route>,
-    body: Body,
+    body: &mut Body,
 ) -> Response {
     let known_route = route.as_ref().ok().copied();
     let endpoint = known_route.and_then(|route| route.select(head));
@@ -219,6 +219,16 @@ async fn serve_api(
     rate.inspect(|rate| rate.add_headers(response.headers_mut()));
     if let Some((action, caller)) = audited {
         audit::record(server, head, (action, caller), &response);
+    }
+    response
+}
+
+/// hyper closes a connection whose request body is unread. If the response did not say so, a client or proxy could reuse the
+/// connection and lose its next request.
+fn close_if_unread(head: &RequestHead, body: &Body, mut response: Response) -> Response {
+    let is_unread = !http_body::Body::is_end_stream(body);
+    if is_unread && head.origin.hops == 0 && head.version <= Version::HTTP_11 {
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     response
 }

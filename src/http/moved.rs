@@ -1,6 +1,5 @@
 //! Forwards the requests of a bucket that has moved, as a reverse proxy. A redirect would lose cookies and `Authorization`.
 
-use std::ops::ControlFlow;
 use std::task::Poll;
 use std::time::Instant;
 
@@ -36,49 +35,39 @@ const HOPS_MAX: u32 = 3;
 const TOO_MANY_HOPS: &str = "it is being moved, or is forwarded more than three times (then repeat `kvdb bucket move` at its old \
     address, with its current one in --to)";
 
-/// Responds to a client's request if its bucket has moved. Otherwise, it gives the body back.
+/// Responds to a client's request if its bucket has moved. It takes the body only to send it on.
 pub(super) async fn forward(
     server: &ServerState,
     head: &RequestHead,
     target: &Target,
-    body: Body,
+    body: &mut Body,
     began: Instant,
-) -> ControlFlow<Response, Body> {
-    let Some(bucket) =
-        target.bucket(head).filter(|own| server.node.group().unserved(own).is_some())
-    else {
-        return ControlFlow::Continue(body);
-    };
-    match forward_unserved(server, head, bucket, body, target.only_reads(head)).boxed().await {
-        Ok(response) => {
-            let label = Label { metric: "moved", template: None };
-            access_log::write(head, label, response.status().as_u16(), began.elapsed());
-            ControlFlow::Break(response)
-        }
-        Err(body) => ControlFlow::Continue(body),
-    }
+) -> Option<Response> {
+    let bucket = target.bucket(head).filter(|own| server.node.group().unserved(own).is_some())?;
+    let response =
+        forward_unserved(server, head, bucket, body, target.only_reads(head)).boxed().await?;
+    let label = Label { metric: "moved", template: None };
+    access_log::write(head, label, response.status().as_u16(), began.elapsed());
+    Some(response)
 }
 
-/// Takes a request for a bucket that does not serve here. Gives the body back if the request should take its usual
+/// Takes a request for a bucket that does not serve here. Returns `None` if the request should take its usual
 /// way, which fails with the reason or finds that the bucket serves again.
 async fn forward_unserved(
     server: &ServerState,
     head: &RequestHead,
     bucket: &BucketName,
-    body: Body,
+    body: &mut Body,
     is_read: bool,
-) -> std::result::Result<Response, Body> {
+) -> Option<Response> {
     server.node.services().moves.await_cutover(bucket).await;
-    let Some((id, placement)) = server
+    let (id, placement) = server
         .node
         .group()
         .unserved(bucket)
-        .filter(|(_, own)| own.forwarded_to().is_some() && !head.has_large_head())
-    else {
-        return Err(body);
-    };
+        .filter(|(_, own)| own.forwarded_to().is_some() && !head.has_large_head())?;
     metrics::count_moved_request(id.0);
-    Ok(relay(server, head, bucket, &placement, body, is_read).await.unwrap_or_else(|error| {
+    Some(relay(server, head, bucket, &placement, body, is_read).await.unwrap_or_else(|error| {
         let applied = ErrorCode::of(&error).applied();
         let mut response = with_applied(error_response(head, &error.into()), applied);
         add_common_headers(response.headers_mut());
@@ -95,7 +84,7 @@ async fn relay(
     head: &RequestHead,
     bucket: &BucketName,
     placement: &Placement,
-    body: Body,
+    body: &mut Body,
     is_read: bool,
 ) -> Result<Response> {
     // The other cluster may have another operator.
@@ -109,7 +98,7 @@ async fn relay(
     let sending = server.node.relay().send(
         placement.forwarded_to().unwrap_or_default(),
         &request,
-        body,
+        std::mem::take(body),
         is_read,
     );
     let count = |error: &Error| {

@@ -23,12 +23,12 @@ use super::{coordination, dispatch};
 pub(super) const TRACE: HeaderName = HeaderName::from_static(paths::TRACE);
 const SERVER_TIMING: HeaderName = HeaderName::from_static("server-timing");
 
-/// Runs a request.
+/// Runs a request. Afterwards, `body` holds only what the node has given up on reading.
 pub(super) async fn execute(
     server: &Arc<ServerState>,
     head: &RequestHead,
     endpoint: Result<&Endpoint>,
-    body: Body,
+    body: &mut Body,
 ) -> Outcome {
     match &head.trace {
         Some(stages) => trace(server, head, stages, endpoint, body).boxed().await,
@@ -42,7 +42,7 @@ async fn trace(
     head: &RequestHead,
     trace: &Trace,
     endpoint: Result<&Endpoint>,
-    body: Body,
+    body: &mut Body,
 ) -> Outcome {
     let mut response = trace.clone().follow(run(server, head, endpoint, body)).await?;
     // The leader has traced what another node handed on.
@@ -65,12 +65,13 @@ async fn run(
     server: &Arc<ServerState>,
     head: &RequestHead,
     endpoint: Result<&Endpoint>,
-    body: Body,
+    stream: &mut Body,
 ) -> Outcome {
     let encoding = endpoint
         .as_ref()
-        .map_or(Encoding::Plain, |own| Encoding::of(head, own.limit.is_verbatim, &body));
-    let mut body = RequestBody::new(head, body, encoding, server.admission.clone());
+        .map_or(Encoding::Plain, |own| Encoding::of(head, own.limit.is_verbatim, stream));
+    let mut body =
+        RequestBody::new(head, std::mem::take(stream), encoding, server.admission.clone());
     let is_read =
         endpoint.as_ref().is_ok_and(|own| !own.may_write()) && head.method != http::Method::HEAD;
     let mut outcome = match endpoint.and_then(|own| check_room(server, head, own)) {
@@ -92,6 +93,9 @@ async fn run(
         outcome = Err(error.into());
     }
     body.drain().await;
+    if let Some(rest) = body.abandoned {
+        *stream = rest;
+    }
     outcome
 }
 

@@ -13,6 +13,7 @@ mod retention;
 mod retries;
 mod rust_client;
 mod strict;
+mod unread_bodies;
 mod usage;
 mod watch;
 

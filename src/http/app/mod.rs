@@ -92,7 +92,7 @@ pub(super) async fn serve(
     server: &Arc<ServerState>,
     head: &mut RequestHead,
     site: Result<Site>,
-    body: Body,
+    body: &mut Body,
 ) -> Response {
     let mut access = Access::Own;
     let is_large = head.has_large_head();
@@ -141,7 +141,7 @@ async fn admit(
     server: &Arc<ServerState>,
     head: &mut RequestHead,
     access: &mut Access,
-    body: Body,
+    body: &mut Body,
 ) -> Outcome {
     let checked = Access::of(server, head).await.and_then(|found| {
         *access = found;
@@ -157,10 +157,11 @@ async fn admit(
     if site.path.is_empty() {
         return Ok(read::add_slash(site)?);
     }
+    let mut empty = Body::empty();
     let (body, substitute) = if is_safe(&head.method) {
         let mut response = execute(server, head, Ok(&READ), body).await?;
         match response.extensions_mut().remove() {
-            Some(read::MayWrite(substitute)) => (Body::empty(), substitute),
+            Some(read::MayWrite(substitute)) => (&mut empty, substitute),
             None => return Ok(response),
         }
     } else {

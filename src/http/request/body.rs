@@ -50,6 +50,8 @@ impl BodyLimit {
 pub(crate) struct RequestBody {
     /// The stream from the client, until it is read.
     unread: Option<Body>,
+    /// The rest of the stream, if this node has given up on reading it.
+    pub(crate) abandoned: Option<Body>,
     bytes: Bytes,
     encoding: Encoding,
     /// The name and the size of its limit.
@@ -76,6 +78,7 @@ impl RequestBody {
             (("a request body", 0), http_body::Body::size_hint(&body).exact().is_some());
         RequestBody {
             unread: Some(body),
+            abandoned: None,
             bytes,
             encoding,
             limit,
@@ -126,6 +129,7 @@ impl RequestBody {
                 return Err(error);
             }
             Err(_) => {
+                self.abandoned = Some(body);
                 let seconds = BODY_TIME.as_secs();
                 return Err(Error::invalid(format!("the body took longer than {seconds} s")));
             }
@@ -172,14 +176,21 @@ impl RequestBody {
     /// Reads and drops what is left of the body, within limits. A client that gets its answer while it still
     /// sends may see a reset connection instead of the answer.
     pub(crate) async fn drain(&mut self) {
-        let is_pending = |body: &Body| !self.held_back && !http_body::Body::is_end_stream(body);
-        let Some(body) = self.unread.take().filter(is_pending) else { return };
-        let rest = async {
-            let mut body = Limited::new(body, DRAIN_BYTES_MAX);
-            while let Some(Ok(_)) = body.frame().await {}
+        let is_pending = |body: &Body| !http_body::Body::is_end_stream(body);
+        let Some(mut body) = self.unread.take().filter(is_pending) else { return };
+        let reaches_end = async {
+            let mut rest = Limited::new(&mut body, DRAIN_BYTES_MAX);
+            while let Some(frame) = rest.frame().await {
+                frame.ok()?;
+            }
+            Some(())
         };
         // A client that sends more than that may lose its answer.
-        let _ = Box::pin(tokio::time::timeout(DRAIN_TIME, rest)).await;
+        if self.held_back
+            || Box::pin(tokio::time::timeout(DRAIN_TIME, reaches_end)).await != Ok(Some(()))
+        {
+            self.abandoned = Some(body);
+        }
     }
 }
 
