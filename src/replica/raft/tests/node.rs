@@ -11,6 +11,7 @@ use kvdb_rows::error::{Error, Result};
 use kvdb_rows::kv::{
     BucketMeta, Command, CommandId, DIRECTORY, Effect, Get, Row, Table, Write, store,
 };
+use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio::runtime::Handle;
@@ -204,6 +205,10 @@ impl Node {
     /// Waits until this node has exactly the leader's rows.
     pub(super) async fn catches_up(&self, leader: &Node) {
         until("the node catches up", || self.applied() == leader.applied()).await;
+        // Raft publishes the members and the leader from its own task, possibly after the entries are applied.
+        let (metrics, applied) = (self.group.raft.metrics(), self.applied());
+        let published = || metrics.borrow_watched().last_applied.map_or(0, |last| last.index);
+        until("Raft reports the entries as applied", || published() >= applied).await;
         assert_eq!(self.meta(), leader.meta());
         store::verify(&*self.disk.state.view()).unwrap();
     }
