@@ -3,12 +3,12 @@
 //! Its data may be the only copy of acknowledged writes. So Raft stops, but the process stays to serve exports and say why.
 
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use kvdb_core::kv::SharedView;
 use kvdb_replica::raft::WholeLog;
 use parking_lot::Mutex;
+use tokio::sync::SetOnce;
 
 use super::Group;
 use super::runner::Next;
@@ -50,13 +50,13 @@ pub(super) struct Quarantine {
     /// The data directory as the options name it, which is where a restart would look.
     data: PathBuf,
     reason: Mutex<Option<Reason>>,
-    /// The data to rescue, once Raft has stopped.
-    rescued: OnceLock<WholeLog>,
+    /// The data to rescue, once Raft has stopped. It is `None` if the log could not be replayed.
+    rescued: SetOnce<Option<WholeLog>>,
 }
 
 impl Quarantine {
     pub(super) fn new(data: &Path) -> Self {
-        Quarantine { data: data.to_owned(), reason: Mutex::default(), rescued: OnceLock::new() }
+        Quarantine { data: data.to_owned(), reason: Mutex::default(), rescued: SetOnce::new() }
     }
 }
 
@@ -66,14 +66,27 @@ impl Group {
         self.0.quarantine.reason.lock().as_ref().map(Reason::describe)
     }
 
-    /// A view of this node's own data. In a quarantine, that includes the end of its log.
-    pub(crate) fn own_view(&self) -> SharedView {
-        self.0.quarantine.rescued.get().map_or_else(|| self.0.state.view(), |own| own.view.clone())
+    /// The view that a damaged or quarantined node exports. In a quarantine, it waits for the replay of the log's end, which may
+    /// have acknowledged writes.
+    pub(crate) async fn rescue_view(&self) -> SharedView {
+        if self.quarantine().is_some() {
+            self.0.quarantine.rescued.wait().await;
+        }
+        self.own_view()
+    }
+
+    /// A view of this node's own data. In a quarantine, that includes the end of its log, once it is replayed.
+    pub(super) fn own_view(&self) -> SharedView {
+        self.rescued().map_or_else(|| self.0.state.view(), |own| own.view.clone())
     }
 
     /// The last entry that the exports of a quarantined node include.
     pub(crate) fn rescued_index(&self) -> Option<u64> {
-        self.0.quarantine.rescued.get().map(|own| own.index)
+        self.rescued().map(|own| own.index)
+    }
+
+    fn rescued(&self) -> Option<&WholeLog> {
+        self.0.quarantine.rescued.get()?.as_ref()
     }
 
     /// Quarantines this node because of this evidence of another history.
@@ -89,10 +102,11 @@ impl Group {
             if matches!(*current, Some(Reason::Diverged(_))) || current.as_ref() == Some(&reason) {
                 return;
             }
+            // This happens under the lock, so that a node that reports its quarantine already refuses requests.
+            self.set_corruption(Some(why.clone()));
             current.replace(reason)
         };
         tracing::error!(target: LOG, why, "this node is quarantined");
-        self.set_corruption(Some(why));
         if before.is_some() {
             return;
         }
@@ -101,14 +115,16 @@ impl Group {
         let _ = self.0.raft.shutdown().await;
         let group = self.clone();
         let replay = move || WholeLog::replay(group.0.state.view(), &group.0.log);
-        match tokio::task::spawn_blocking(replay).await {
-            Ok(Ok(rescued)) => _ = self.0.quarantine.rescued.set(rescued),
+        let rescued = match tokio::task::spawn_blocking(replay).await {
+            Ok(Ok(rescued)) => Some(rescued),
             Ok(Err(error)) => {
-                tracing::warn!(target: LOG, %error, "exports will lack the end of the log")
+                tracing::warn!(target: LOG, %error, "exports will lack the end of the log");
+                None
             }
             // The runtime ends.
-            Err(_) => {}
-        }
+            Err(_) => None,
+        };
+        _ = self.0.quarantine.rescued.set(rescued);
     }
 
     /// Quarantines this node if a restart would not find its data, and tells when it would again.

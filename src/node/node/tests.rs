@@ -2,6 +2,7 @@
 
 mod compaction;
 mod proposals;
+mod quarantine;
 mod repair;
 mod slow;
 mod watch;

@@ -221,7 +221,7 @@ impl Backups {
         let missing = || Error::not_found(Missing::Bucket, name.as_str());
         let is_rescue = self.group.corruption().is_some();
         let (view, now) = match is_rescue {
-            true => (self.group.own_view(), self.group.now_ms()),
+            true => (self.group.rescue_view().await, self.group.now_ms()),
             false => self.group.linearizable_view().await?,
         };
         let bucket = store::bucket_id(&*view, name)?.ok_or_else(missing)?;
