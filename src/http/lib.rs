@@ -226,11 +226,19 @@ async fn serve_api(
 /// hyper closes a connection whose request body is unread. If the response did not say so, a client or proxy could reuse the
 /// connection and lose its next request.
 fn close_if_unread(head: &RequestHead, body: &Body, mut response: Response) -> Response {
-    let is_unread = !http_body::Body::is_end_stream(body);
-    if is_unread && head.origin.hops == 0 && head.version <= Version::HTTP_11 {
-        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    if !http_body::Body::is_end_stream(body) {
+        close_connection(head, &mut response);
     }
     response
+}
+
+/// Ends a client's connection after this response. HTTP/2 has another way to say so.
+fn close_connection(head: &RequestHead, response: &mut Response) {
+    if head.origin.hops == 0 && head.version <= Version::HTTP_11 {
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        // hyper would add `keep-alive` to an HTTP/1.1 response for an HTTP/1.0 client that asks for it.
+        *response.version_mut() = head.version;
+    }
 }
 
 /// The last steps of every response.
@@ -241,9 +249,9 @@ fn finish(
     mut response: Response,
     began: Instant,
 ) -> Response {
-    // The client's next request then goes to a node that stays. HTTP/2 has another way to say so.
-    if server.node.is_stopping() && head.origin.hops == 0 && head.version <= Version::HTTP_11 {
-        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    // The client's next request then goes to a node that stays.
+    if server.node.is_stopping() {
+        close_connection(head, &mut response);
     }
     if head.origin.hops == 0 {
         trace_context::set_id(response.headers_mut(), head.cause.request);

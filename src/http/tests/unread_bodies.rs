@@ -1,11 +1,17 @@
 //! The server closes a connection whose request body is unread. A proxy that has already reused it would lose another client's request.
 
+use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 
 use bytes::Bytes;
-use futures::{StreamExt, stream};
+use futures::{FutureExt, StreamExt, stream};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
 use serde_json::json;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;
 
@@ -54,4 +60,23 @@ async fn a_response_announces_the_end_of_its_connection_exactly_if_the_body_is_u
     assert!(!check("PUT", "/b/k", &[], 1).await, "a rejected write keeps its connection");
     let bodiless = edge.request("OPTIONS /b/k").await;
     assert_eq!((bodiless.status, bodiless.header("connection")), (204, ""));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_response_that_closes_its_connection_does_not_also_offer_to_keep_it() {
+    let edge = HttpLayer::private(Environment::default()).await;
+    for version in ["1.0", "1.1"] {
+        let (mut client, socket) = tokio::io::duplex(4096);
+        let service = service_fn(|request: http::Request<Incoming>| {
+            let response = edge.service.clone().respond(request.map(Body::new), Origin::default());
+            response.map(Ok::<_, Infallible>)
+        });
+        let head = "connection: keep-alive\r\ncontent-length: 2";
+        let request = format!("OPTIONS /b/k HTTP/{version}\r\n{head}\r\n\r\n{{}}");
+        client.write_all(request.as_bytes()).await.unwrap();
+        http1::Builder::new().serve_connection(TokioIo::new(socket), service).await.unwrap();
+        let mut response = String::new();
+        client.read_to_string(&mut response).await.unwrap();
+        assert!(response.contains("\r\nconnection: close\r\n"), "{response}");
+    }
 }
