@@ -72,12 +72,16 @@ impl Group {
         if self.quarantine().is_some() {
             self.0.quarantine.rescued.wait().await;
         }
-        self.own_view()
+        self.own_view().0
     }
 
-    /// A view of this node's own data. In a quarantine, that includes the end of its log, once it is replayed.
-    pub(super) fn own_view(&self) -> SharedView {
-        self.rescued().map_or_else(|| self.0.state.view(), |own| own.view.clone())
+    /// A view of this node's own data. Once a quarantine has replayed the end of the log, the view includes it and comes with the
+    /// index of its last entry. Separate reads could pair that index with the view from before the replay.
+    pub(super) fn own_view(&self) -> (SharedView, Option<u64>) {
+        match self.rescued() {
+            Some(own) => (own.view.clone(), Some(own.index)),
+            None => (self.0.state.view(), None),
+        }
     }
 
     /// The last entry that the exports of a quarantined node include.

@@ -35,12 +35,12 @@ impl Group {
     /// Digests of the local state, all of one moment. If two nodes differ at the same applied index, one of them is
     /// damaged.
     pub fn digest(&self) -> Result<Digest> {
-        let view = self.own_view();
+        let (view, rescued_index) = self.own_view();
         let mut metas = store::buckets(&*view)?;
         if mutant::is(Mutant::LyingDigest) {
             metas.iter_mut().for_each(|(_, meta)| meta.digest = 0);
         }
-        let applied_index = self.rescued_index().unwrap_or(applied_index(&*view)?);
+        let applied_index = rescued_index.unwrap_or(applied_index(&*view)?);
         let digest = store::digest(&metas)?;
         let buckets = metas
             .into_iter()
