@@ -21,7 +21,7 @@ CONTENTS = DOCS / "README.md"
 # The group is the path of a relative link. The first two alternatives skip code, which can look like a link.
 LINK = re.compile(r"^```.*?^```|`[^`]*`|(?<=\]\()([^#:)\s]+)(?=[#)])", re.MULTILINE | re.DOTALL)
 # Factors for the search scores of the pages whose paths begin like this. Other pages have 1.
-SEARCH_WEIGHTS = {"guides/": 2.0, "internals/": 0.5, "earlier-releases": 0.5}
+SEARCH_WEIGHTS = {"guides/": 2.0, "internals/": 0.5}
 # A further factor for the first section of a guide, whose heading is the guide's title.
 GUIDE_TITLE_WEIGHT = 2.0
 
