@@ -30,7 +30,6 @@ ERRORS = {
     "revision_gone": (410, False, "no"),
     "idempotency_full": (429, False, "no"),
     "rate_limited": (429, True, "no"),
-    "path_not_found": (404, False, "no"),
     "internal": (500, False, "no"),
     "script_error": (500, False, "no"),
     "no_leader": (503, True, "no"),

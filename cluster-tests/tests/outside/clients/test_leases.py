@@ -360,7 +360,7 @@ def test_a_place_gets_its_full_ttl_only_with_the_grant(each):
 @pytest.mark.parametrize("call, step", [(("lock", "l"), {}), (("take",), {"queue": "q"})], ids=["lock", "take"])
 def test_only_an_unattended_wait_outlasts_the_deadline_and_the_retention(each, call, step):
     def check(trial):
-        short = {"error": "invalid", "message": "X-Kvdb-Idempotency-Ttl is one number of seconds, from 1 to 2"}
+        short = {"error": "invalid", "reason": "retention_invalid", "message": "one number of seconds, from 1 to 2"}
         outage = {"status": 503, "headers": {"retry-after": "3"}}
         url, _ = trial.enter_context(faulty([short, outage, outage, "forward"], trial.node))
         own = step | {"client": {"urls": [url], "key": KEY, "deadline": 2}}

@@ -295,16 +295,6 @@ def test_a_deferred_job_uses_no_attempt(each):
     each(check)
 
 
-def test_a_node_that_cannot_defer_gets_the_job_back_with_its_delay(each):
-    def check(shop):
-        shop.push("defer", attempts=2)
-        requests = shop.mock(["forward", {"error": "path_not_found", "reason": "unknown_route"}, "forward"])
-        shop.run(ttl=600).says("run defer", 2)
-        assert "/nack?" in requests[2]["path"] and "delay=0.25" in requests[2]["path"]
-
-    each(check)
-
-
 def test_ctrl_c_in_a_loop_over_jobs_uses_no_attempt(each):
     def check(shop):
         shop.push("ack")
@@ -395,11 +385,10 @@ def test_a_first_ended_lease_costs_no_concurrency(each):
     each(check)
 
 
-@pytest.mark.parametrize("mark", [{"alone": True}, {}], ids=["current", "0.7"])
-def test_a_marked_job_runs_alone_and_other_retries_do_not(each, mark):
+def test_a_marked_job_runs_alone_and_other_retries_do_not(each):
     def check(shop):
         done = {"status": 200, "headers": {"x-kvdb-applied": "yes"}}
-        jobs = [{"payload": "wait"}, {"payload": "wait"}, {"payload": "good", "lease_ended": True, **mark}]
+        jobs = [{"payload": "wait"}, {"payload": "wait"}, {"payload": "good", "lease_ended": True, "alone": True}]
         takes = [done | {"body": json.dumps({"id": "1", "receipt": "r", "attempt": 2} | job)} for job in jobs]
         requests = shop.mock([*takes, done, done, done, "hang"])
         (worker := shop.run(concurrency=4, ttl=600)).says("run wait", 2)

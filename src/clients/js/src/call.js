@@ -48,7 +48,7 @@ export const GRACE_MS = 5000;
 const PAUSE_SLICE_MS = 250;
 /** Seconds. A caller's own key is meant to outlive the process. */
 const SUPPLIED_KEY_RETENTION = 86_400;
-const RETENTION_LIMIT = /^X-Kvdb-Idempotency-Ttl .* from 1 to (\d+)/;
+const RETENTION_LIMIT = /from 1 to (\d+)/;
 
 /** One logical request: its attempts, and their combined outcome. */
 export class Call {
@@ -170,7 +170,7 @@ export class Call {
       if (this.#sinceSent() > BACKOFF_MAX_MS) this.#failures = 0;
     }
     this.#checkSignal();
-    const limit = Number(failure.code === "invalid" && RETENTION_LIMIT.exec(failure.message)?.[1]);
+    const limit = Number(failure.reason === "retention_invalid" && RETENTION_LIMIT.exec(failure.message)?.[1]);
     if (limit > 0 && limit < this.#retention) {
       this.#retention = this.#nodes.retentionMax = limit;
       if (this.#remaining > 0) return;

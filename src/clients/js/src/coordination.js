@@ -126,7 +126,7 @@ export class Job extends Message {
   }
 }
 
-/** A job that has used up its attempts. KVdb 0.5 stored only its ID and payload. */
+/** A job that has used up its attempts. Its own fields are null if its failure is not recorded. */
 export class DeadLetter extends Message {
   /** @param {import("./encoding.js").Json} fields */
   constructor(fields) {
@@ -159,9 +159,7 @@ function fieldsOf(response) {
 function decodeTake(response) {
   const fields = response.status === 204 ? null : fieldsOf(response);
   const job = fields ? new Job(fields) : null;
-  // Nodes of 0.7 do not say if the job has an attempt to spare.
-  const alone = Boolean(fields?.alone ?? fields?.lease_ended);
-  return { job, replayed: response.headers.has("idempotency-replayed"), alone };
+  return { job, replayed: response.headers.has("idempotency-replayed"), alone: Boolean(fields?.alone) };
 }
 
 /** Get one from `Bucket.queue`. All times are in seconds. */
@@ -363,7 +361,7 @@ export class Queue {
 
   /**
    * Defers the job of an interrupted take. Repeating a take that has leased nothing would wait, and lease a job. So a
-   * deferral of no job first tries its key, which is rejected only if the node can defer, and has recorded a job.
+   * deferral of no job first tries its key, which is rejected only if the node has recorded a job.
    * @param {Call} take
    * @param {import("./encoding.js").Query} query
    * @param {Job | null} [job]

@@ -77,9 +77,8 @@ export class Failure extends Error {
 export function rejection(status, detail, response) {
   const { code, message, retryable, applied, traceback } = detail;
   const reason = typeof detail.reason === "string" ? detail.reason : undefined;
-  // A redirect's ticket is lost when the leader restarts. Nodes before 0.5 send no reason.
-  const lostTicket = reason ? reason === "ticket_invalid" : code === "unauthorized" && message.includes("kvdb_ticket");
-  const retry = retryable || applied === "unknown" || lostTicket ? "until-deadline" : "never";
+  // A redirect's ticket is lost when the leader restarts.
+  const retry = retryable || applied === "unknown" || reason === "ticket_invalid" ? "until-deadline" : "never";
   const asked = retryAfter(response) || (code === "rate_limited" ? 1000 : 0);
   const wait = FAILOVER.includes(code) && asked <= 1000 ? 0 : asked;
   const text = traceback ? `${message}\n${traceback}` : message;

@@ -31,7 +31,7 @@ const SIGNALS = ["SIGINT", "SIGTERM"];
 /** @type {Set<() => void>} Stops each worker that has no `signal`. */
 const STOPS = new Set();
 
-/** A handler throws this to run its job again later, without using an attempt. With KVdb 0.5, it does use one. */
+/** A handler throws this to run its job again later, without using an attempt. */
 export class Defer extends Error {
   name = "Defer";
 
@@ -92,13 +92,7 @@ export async function work(queue, take, options, handler) {
 
     /** @param {unknown} error */
     function giveBack(error) {
-      if (error instanceof Defer) {
-        const query = { delay: error.delay.toFixed(3) };
-        return send("/defer", query).catch((failure) => {
-          if (failure.reason !== "unknown_route") throw failure;
-          return send("/nack", query);
-        });
-      }
+      if (error instanceof Defer) return send("/defer", { delay: error.delay.toFixed(3) });
       report(error, job);
       const delay = Math.min(DELAY_MAX, backoff * 2 ** (job.attempt - 1)) * (1 + Math.random() / 2);
       return send("/nack", { delay: delay.toFixed(3), error: errorText(error) });

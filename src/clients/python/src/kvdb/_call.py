@@ -26,7 +26,7 @@ RETRY_AFTER_MAX = 60
 GRACE = 5
 # A pause notices within these seconds that its deadline was shortened.
 PAUSE_SLICE = 0.25
-RETENTION_LIMIT = re.compile(r"X-Kvdb-Idempotency-Ttl .* from 1 to (\d+)")
+RETENTION_LIMIT = re.compile(r"from 1 to (\d+)")
 
 
 @dataclass(repr=False)
@@ -181,7 +181,7 @@ class Call:
         monitor, self._monitor = self._monitor, None
         if monitor and failure.code == "timeout" and failure.retry != "same-node":
             self._abandoned.add(monitor.url)
-        limit = RETENTION_LIMIT.match(failure.message) if failure.code == "invalid" else None
+        limit = RETENTION_LIMIT.search(failure.message) if failure.reason == "retention_invalid" else None
         if limit and 0 < int(limit[1]) < self.retention:
             self.retention = self.nodes.retention_max = int(limit[1])
             if self._remaining() > 0:

@@ -61,7 +61,7 @@ class Job(Message):
 
 @dataclass(frozen=True)
 class DeadLetter(Message):
-    """A job that has used up its attempts. KVdb 0.5 stored only its ID and payload."""
+    """A job that has used up its attempts. The last three fields are None if its failure is not recorded."""
 
     id: str
     payload: bytes
@@ -229,7 +229,7 @@ def counts(scope: Scope, /) -> Flow[QueueCounts]:
     """Counts the jobs. One whose lease has ended is due."""
     fields = yield from scope.call("GET", "").complete(fields_of)
     due, delayed, leased, dead = (int(fields[name]) for name in ("due", "delayed", "leased", "dead"))
-    return QueueCounts(due, delayed, leased, dead, optional(float, fields.get("oldest_due_age")))
+    return QueueCounts(due, delayed, leased, dead, optional(float, fields["oldest_due_age"]))
 
 
 def dead_letters(scope: Scope, /) -> Stream[DeadLetter]:
@@ -336,7 +336,7 @@ def give_back(queue: Scope, taking: Call) -> Flow[None]:
     """Defers the job of an interrupted take. If this fails, the lease expires.
 
     Repeating a take that has leased nothing would wait, and lease a job. So a deferral of no job first tries its key,
-    which is rejected only if the node can defer, and has recorded a job.
+    which is rejected only if the node has recorded a job.
     """
     if not taking.may_be_applied():
         return
@@ -431,8 +431,7 @@ def decode_take(response: Response) -> tuple[Job | None, bool, bool]:
         return None, False, False
     fields = parse_wire(response.body)
     job = Job(fields["id"], fields["receipt"], int(fields["attempt"]), payload_of(fields))
-    # Nodes of 0.7 do not say if the job has an attempt to spare.
-    return job, REPLAYED in response.headers, fields.get("alone", fields.get("lease_ended", False))
+    return job, REPLAYED in response.headers, fields.get("alone", False)
 
 
 def decode_allowance(response: Response) -> Allowance:

@@ -50,7 +50,7 @@ def to_seconds(ttl: Ttl | None) -> int | None:
 
 
 def to_key_seconds(ttl: KeyTtl | None) -> float | None:
-    """A timedelta is rounded up here too, because released programs send it to nodes that take no fractions."""
+    """Only a number keeps its fraction. A timedelta is rounded up, as it is for every other TTL."""
     if isinstance(ttl, float) and not math.isfinite(ttl):
         raise KvdbError("invalid", f"a TTL cannot be {ttl}: pass 0 for no expiry")
     return to_seconds(ttl) if isinstance(ttl, timedelta) else ttl

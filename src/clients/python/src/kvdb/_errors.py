@@ -66,9 +66,8 @@ def rejection(status: int, detail: dict[str, Any], response: Response | None = N
     code, applied = detail["code"], detail["applied"]
     message = "\n".join(filter(None, [detail["message"], detail.get("traceback")]))
     reason = detail["reason"] if isinstance(detail.get("reason"), str) else None
-    # A redirect's ticket is lost when the leader restarts. Nodes before 0.5 send no reason.
-    lost_ticket = reason == "ticket_invalid" if reason else code == "unauthorized" and "kvdb_ticket" in message
-    transient = detail["retryable"] or applied == "unknown" or lost_ticket
+    # A redirect's ticket is lost when the leader restarts.
+    transient = detail["retryable"] or applied == "unknown" or reason == "ticket_invalid"
     wait = retry_after(response) or (1 if code == "rate_limited" else 0)
     if code in FAILOVER and wait <= 1:
         wait = 0

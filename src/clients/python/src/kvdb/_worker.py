@@ -27,7 +27,7 @@ LOG = logging.getLogger("kvdb")
 
 
 class Defer(Exception):
-    """A handler raises this to run its job again later, without using an attempt. With KVdb 0.5, it does use one."""
+    """A handler raises this to run its job again later, without using an attempt."""
 
     def __init__(self, delay: Duration = 0) -> None:
         super().__init__(delay)
@@ -145,7 +145,7 @@ class Worker:
             if failure is None:
                 yield from self._send("/ack", job)
             elif isinstance(failure, Defer):
-                yield from self._defer(job, round(failure.delay, 3))
+                yield from self._send("/defer", job, delay=round(failure.delay, 3))
             else:
                 delay = min(DELAY_MAX, self._backoff * 2 ** (job.attempt - 1)) * random.uniform(1, 1.5)
                 yield from self._send("/nack", job, delay=round(delay, 3), error=error_text(failure))
@@ -156,14 +156,6 @@ class Worker:
                 LOG.error("the result of %s may not be recorded", subject, exc_info=keeper.loss or error)
         finally:
             self._unsettled.discard(keeper)
-
-    def _defer(self, job: Job, delay: float) -> Flow[None]:
-        try:
-            yield from self._send("/defer", job, delay=delay)
-        except KvdbError as error:
-            if error.reason != "unknown_route":
-                raise
-            yield from self._send("/nack", job, delay=delay)
 
     def _send(self, path: str, job: Job, **query: float | str) -> Flow[None]:
         options = {"deadline": math.inf, "unattended": True, "stopped": self.is_stopped, "on_outage": self._warn}
