@@ -83,12 +83,10 @@ def test_a_token_follows_a_job_to_its_request(page, stack, app):
     app.http.get(f"/~{app.name}/log?n=1").raise_for_status()
     created = app.call("PUT", "~/jobs/once", json={"script": "work", "attempts": 1})
     request = created.headers["x-kvdb-request-id"]
-    # As a node of release 0.3 responds.
-    page.route("**/runs?*", lambda route: route.fulfill(status=404))
     Console(stack, app.node.url, "--key", token).open(page, app.route("jobs"))
-    expect(field(page, "Recent runs")).to_contain_text("Nodes before 0.4")
+    expect(field(page, "Recent runs")).to_contain_text("attempt 1 failed")
     button(page, "once").click()
-    link(page.get_by_role("dialog"), request).click()
+    link(page.locator("dialog dl"), request).click()
     entries = field(page, "Log entries").get_by_role("listitem")
     expect(entries).to_have_text([re.compile(f"not ready.*job once · {request}")])
     expect(link(entries, "work:1")).to_have_attribute("href", f"#{app.route('scripts')}?name=work&line=1")
@@ -201,15 +199,6 @@ def test_the_list_and_the_panel_say_who_may_call_a_script(page, console, app, tm
     expect(page.get_by_text("It runs as owner, only for the owner and tokens named checkout, reports.")).to_be_visible()
     expect(page.get_by_text("Anyone may call it")).to_be_hidden()
     expect(field(page, "Permissions")).to_be_hidden()
-
-
-def test_an_older_node_does_not_say_who_may_call_a_script(page, console, app):
-    scripts = [{name: one[name] for name in one.keys() - {"callers", "tokens"}} for one in app.scripts().values()]
-    page.route("**/scripts/", lambda route: route.fulfill(json=scripts))
-    console.open(page, app.route("scripts", "work"))
-    expect(page.get_by_text("Private: runs as owner")).to_be_visible()
-    expect(page.get_by_role("navigation", name="Scripts").get_by_role("link")).to_have_text(["api", "open", "work"])
-    expect(page.get_by_text("may call it")).to_be_hidden()
 
 
 def test_a_full_list_of_runs_says_that_it_has_only_the_last(page, console, app):

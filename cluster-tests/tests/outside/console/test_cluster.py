@@ -109,9 +109,6 @@ def test_the_state_is_the_verdict_of_the_server(page, console, http):
         poll_now(page)
         expect(figure(page, "State")).to_have_text(label)
         expect(page.get_by_text(reason["message"])).to_be_visible()
-    changes["health"] = None
-    poll_now(page)
-    expect(figure(page, "State")).to_have_text("Accepts writes")
 
 
 def test_a_quarantined_member_is_marked_and_avoided(page, console, http):

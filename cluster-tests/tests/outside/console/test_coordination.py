@@ -88,7 +88,7 @@ def test_a_redrive_that_sends_nothing_says_so(page, console, bucket):
 
 
 def test_a_dead_letter_without_details_is_shown(page, console, bucket):
-    # Release 0.5 stored only the payload.
+    # Stored data may have only the payload.
     bucket.set("mail@queue:dead:7", "old")
     console.open(page, bucket.route("queues", "mail"))
     expect(page.get_by_role("cell")).to_contain_text(["7", "unknown", "unknown", "unknown"])

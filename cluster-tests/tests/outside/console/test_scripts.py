@@ -147,17 +147,6 @@ def test_a_dry_run_says_which_parts_are_shortened(page, console, bucket):
     expect(writes).to_contain_text(["over 64 KiB of binary data", "x… over 65,236 more characters"])
 
 
-def test_a_dry_run_on_an_older_node_has_a_general_notice(page, console, bucket):
-    report = bucket.call("POST", "~/dry-run", json={"source": 'for n = 1, 1001 do kvdb.get("k" .. n) end'}).json()
-    report.pop("totals", None)
-    page.route("**/dry-run", lambda route: route.fulfill(json=report, headers={"x-kvdb-applied": "no"}))
-    console.open(page, bucket.route("scripts"))
-    button(page, "New script").click()
-    button(page, "Run").click()
-    expect(page.get_by_role("alert")).to_have_text("The result was too large, and is truncated.")
-    expect(field(page, "Reads").get_by_role("heading")).to_have_text("Reads")
-
-
 def test_a_script_name_cannot_address_its_bucket(page, console, bucket):
     console.open(page, bucket.route("scripts"))
     button(page, "New script").click()

@@ -216,14 +216,6 @@ def test_a_token_queries_an_index_by_name(page, stack, bucket):
     expect(keys(page)).to_have_text(["user:002", "user:000"])
 
 
-def test_a_node_without_indexes_still_shows_a_prefix(page, console, bucket):
-    users = add_users(bucket, 2)
-    refuse(page, "**/indexes/", 404, "path_not_found")
-    console.open(page, bucket.route("table"))
-    expect(field(page, "Indexes")).to_contain_text("does not support indexes")
-    expect(keys(page)).to_have_text(users)
-
-
 def test_the_table_passes_axe_and_fits_a_phone(page, console, bucket):
     bucket.set("user:1", json.dumps({"org": "acme", "a_long_name_" * 5: "text " * 50}))
     add_index(bucket, "by_org", "org", "age")

@@ -17,7 +17,7 @@
  *   skipped: number, error: string | null}} IndexInfo
  *
  * @typedef {{readonly: boolean, run_as: string}} Mode
- * @typedef {{callers?: "anyone" | "owner" | "tokens", tokens?: string[]}} Callers Nodes before 0.9 send neither.
+ * @typedef {{callers?: "anyone" | "owner" | "tokens", tokens?: string[]}} Callers A list of versions has neither.
  * @typedef {Mode & Callers & {name: string, version: number, bytes: number, sha256: string}} ScriptInfo
  * @typedef {{time: number, node: number, version: number, caller: string, status: number, error: string,
  *   traceback?: string}} Failure
@@ -28,7 +28,7 @@
  * @typedef {{status: number, headers: Record<string, string>, output?: string, output_base64?: string, error?: string,
  *   reads: string[], writes: Write[], jobs?: {id: string, job?: JobSpec}[], logs: string[], refused_writes?: string[],
  *   cost: {fuel: number, micros: number, memory: number}, lines?: LineCost[], truncated?: boolean,
- *   totals?: Totals}} DryRun
+ *   totals: Totals}} DryRun
  * @typedef {{time: number, node: number, kind: string, script?: string, request?: string, job?: string,
  *   route?: string, message: string, traceback?: string[]}} LogEntry
  *
@@ -53,7 +53,7 @@
  * @typedef {{version: number, time: number, message: string, config: AppConfig, scripts: Record<string, unknown>,
  *   files: Record<string, {type: string, bytes: number}>}} App
  *
- * @typedef {{id: number, role: string, url: string, alive: boolean | null, silent_ms: number | null,
+ * @typedef {{id: number, role: string, url: string, alive: boolean, silent_ms: number | null,
  *   round_trip_ms?: number | null, sync_ms?: number | null,
  *   lag_entries: number | null, version: string | null, disk_free_bytes: number | null,
  *   disk_size_bytes: number | null, certificate_ends_at: number | null, data: string | null,
@@ -65,8 +65,8 @@
  * @typedef {{age_seconds: number, failure?: string, restorable_until?: number, verified_at?: number,
  *   verify_failure?: string}} Backup
  * @typedef {{cluster_id: string, node_id: number, leader: number | null, term: number, committed_index: number,
- *   has_quorum: boolean | null, no_quorum_reason: string | null, backup?: Backup, warnings?: Record<string, string>,
- *   health?: Verdict, failed_jobs?: number, members: Member[]}} ClusterStatus
+ *   no_quorum_reason: string | null, backup?: Backup, health: Verdict, failed_jobs?: number,
+ *   members: Member[]}} ClusterStatus
  *
  * @typedef {{node: number, kind: string, name: string, requests: number, errors: number, rejected: number,
  *   abandoned: number, waiting_us: number, running_us: number, bytes_in: number, bytes_out: number}} UsageRow

@@ -1,6 +1,5 @@
 // Explains why jobs do not finish: blocked queues and recent runs.
 
-import { orMissing } from "../errors.js";
 import { h, liveList, liveView } from "../lib/dom.js";
 import { count, dateTime } from "../lib/format.js";
 import { repeat } from "../lib/tasks.js";
@@ -78,8 +77,7 @@ export function recentRuns(bucket, signal, job) {
   /** @param {AbortSignal} round */
   async function refresh(round) {
     const query = { request: job, limit: RUNS_MAX, cursor };
-    const response = await orMissing(bucket.call({ path: bucket.route("runs"), query, signal: round }));
-    if (!response) return showNote("Nodes before 0.4 record no runs.");
+    const response = await bucket.call({ path: bucket.route("runs"), query, signal: round });
     cursor = response.headers.get("x-kvdb-cursor") ?? cursor;
     const added = /** @type {LogEntry[]} */ (response.json());
     runs = [...added.reverse(), ...runs].slice(0, RUNS_MAX);

@@ -61,7 +61,7 @@ export function clusterPage(signal) {
   monitorCluster(signal, ({ status, health, denied, error }) => {
     dashboard.hidden = !status;
     showState(status ? null : denied ? "denied" : error ? "failed" : "loading");
-    alive = status?.members.filter((member) => member.alive !== false).map(({ id }) => id) ?? [];
+    alive = status?.members.filter((member) => member.alive).map(({ id }) => id) ?? [];
     if (!status) return;
     const { leader, term, committed_index: committed } = status;
     fill(identity, `${status.cluster_id} · as node ${status.node_id} sees it`);
@@ -69,7 +69,7 @@ export function clusterPage(signal) {
       State: health.text,
       Leader: leader === null ? "None" : `Node ${leader}`,
       "Members alive": `${alive.length} of ${status.members.length}`,
-      "Voters that may fail": status.health ? number(status.health.failure_tolerance) : "Unknown",
+      "Voters that may fail": number(status.health.failure_tolerance),
       Term: number(term),
       "Committed entries": number(committed),
     });
@@ -107,9 +107,9 @@ const STATES = {
 };
 
 /** @param {ClusterStatus} status @param {boolean} quarantined True if the node that responded is quarantined. */
-const warningsOf = ({ no_quorum_reason: reason, warnings = {}, health }, quarantined) => [
+const warningsOf = ({ no_quorum_reason: reason, health }, quarantined) => [
   ...(reason ? [quarantined ? reason : `The cluster accepts no writes: ${reason}`] : []),
-  ...(health?.reasons.map(({ message }) => message).filter((message) => message !== reason) ?? Object.values(warnings)),
+  ...health.reasons.map(({ message }) => message).filter((message) => message !== reason),
 ];
 
 /** @type {Record<string, string>} */
@@ -139,13 +139,13 @@ function memberTable() {
     Role: ({ role }) => badge(role, role === "leader" ? "accent" : ""),
     State: ({ alive, silent_ms: silent, quarantined }) => {
       if (quarantined) return badge("quarantined", "danger");
-      if (alive !== false) return alive ? badge("alive", "good") : unknown();
+      if (alive) return badge("alive", "good");
       return badge(`silent${silent ? ` for ${duration(Math.round(silent / 1000))}` : ""}`, "danger");
     },
     Lag: ({ alive, lag_entries: lag }) =>
-      lag === null || alive === false ? unknown() : `${number(lag)} ${lag === 1 ? "entry" : "entries"}`,
+      lag === null || !alive ? unknown() : `${number(lag)} ${lag === 1 ? "entry" : "entries"}`,
     "Round trip": ({ round_trip_ms: ms }) => time(ms),
-    "Disk sync": ({ alive, sync_ms: ms }) => (alive === false ? unknown() : time(ms)),
+    "Disk sync": ({ alive, sync_ms: ms }) => (alive ? time(ms) : unknown()),
     "Free disk": ({ disk_free_bytes: free, disk_size_bytes: total }) =>
       free === null || !total ? unknown() : [size(free), muted(` of ${size(total)}`)],
     Certificate: ({ certificate_ends_at: end }) => (end ? certificate(end) : unknown()),

@@ -68,16 +68,13 @@ const STATES = {
 
 /** @param {ClusterStatus} status @param {number} [id] Default: the node that responded. */
 export const isQuarantined = ({ health, node_id }, id = node_id) =>
-  health?.reasons.some(({ kind, node }) => kind === "quarantined" && node === id) ?? false;
+  health.reasons.some(({ kind, node }) => kind === "quarantined" && node === id);
 
 /** @param {ClusterStatus} status @returns {Health} */
 function healthOf(status) {
-  const { health, has_quorum } = status;
+  const { health } = status;
   // Such a node reports no quorum even if the others have one.
   if (isQuarantined(status)) return { tone: "danger", text: "Node quarantined" };
-  if (health?.reasons[0]?.kind === "disks_full") return { tone: "danger", text: "Disk full" };
-  // Nodes before 0.4 report no verdict.
-  const state = health?.state ?? (has_quorum === false ? "unavailable" : "");
-  if (!health && has_quorum) return { tone: "", text: "Accepts writes" };
-  return STATES[state] ?? { tone: "warning", text: "Health unknown" };
+  if (health.reasons[0]?.kind === "disks_full") return { tone: "danger", text: "Disk full" };
+  return STATES[health.state] ?? { tone: "warning", text: "Health unknown" };
 }

@@ -14,7 +14,7 @@ export function showCallable({ tokens, ...mode }) {
   return h("span", {}, modeInWords({ ...mode, run_as: "owner" }), ", only for the owner", ...names);
 }
 
-/** Empty if the node does not tell. @param {Callers} script */
+/** Empty for a script that is not listed yet. @param {Callers} script */
 export function callersInWords({ callers, tokens = [] }) {
   if (!callers) return "";
   if (callers === "anyone") return "Anyone may call it";

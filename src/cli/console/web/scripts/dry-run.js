@@ -133,11 +133,11 @@ export function dryRunResult(run) {
     shorteningNotice(run, output.bytes),
     h("div", "figures small", facts(figures)),
     output.bytes > 0 && part("Output", output.element),
-    lines("Reads", run.reads.map(showText), totals?.reads, "No keys"),
-    lines("Writes", run.writes.map(showWrite), totals?.writes, "No keys"),
-    lines("Rejected writes", (run.refused_writes ?? []).map(showMessage), totals?.refused_writes),
-    lines("Jobs", jobs, totals?.jobs),
-    lines("Log", run.logs.map(showText), totals?.logs),
+    lines("Reads", run.reads.map(showText), totals.reads, "No keys"),
+    lines("Writes", run.writes.map(showWrite), totals.writes, "No keys"),
+    lines("Rejected writes", (run.refused_writes ?? []).map(showMessage), totals.refused_writes),
+    lines("Jobs", jobs, totals.jobs),
+    lines("Log", run.logs.map(showText), totals.logs),
     lines("Slowest lines", (run.lines ?? []).map(showCost)),
     headerList(Object.entries(run.headers)),
   ];
@@ -146,7 +146,7 @@ export function dryRunResult(run) {
 /** The start of a text, or the size of binary data. `bytes` is how much that covers. @param {DryRun} run */
 function shownOutput({ output = "", output_base64: base64, totals }) {
   if (base64 !== undefined) {
-    const bytes = totals?.output_bytes ?? atob(base64).length;
+    const bytes = totals.output_bytes;
     return { bytes, element: h("p", "muted", `${size(bytes)} of binary data`) };
   }
   // This stops before a character that does not fit.
@@ -157,8 +157,6 @@ function shownOutput({ output = "", output_base64: base64, totals }) {
 /** Says which parts are shortened, and by how much. @param {DryRun} run @param {number} outputBytes Those shown. */
 function shorteningNotice(run, outputBytes) {
   const { totals } = run;
-  const general = run.truncated && notice("warning", "The result was too large, and is truncated.");
-  if (!totals) return general;
   /** @type {[number, number, string][]} */
   const parts = [
     [outputBytes, totals.output_bytes, "bytes of output"],
@@ -173,7 +171,8 @@ function shorteningNotice(run, outputBytes) {
     .map(([shown, total, noun]) => h("p", {}, `${number(shown)} of ${number(total)} ${noun} are shown.`));
   if (notes.length > 0) return notice("warning", notes);
   // A value says itself that it is cut, and binary output is never displayed.
-  return totals.output_bytes <= OUTPUT_BYTES_MAX && !run.writes.some((write) => write.truncated) && general;
+  const isExplained = totals.output_bytes > OUTPUT_BYTES_MAX || run.writes.some((write) => write.truncated);
+  return run.truncated && !isExplained && notice("warning", "The result was too large, and is truncated.");
 }
 
 /** @param {[string, string][]} headers */

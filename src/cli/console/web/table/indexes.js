@@ -1,6 +1,6 @@
 // The list of a bucket's indexes, with the progress of their builds.
 
-import { details, needsKey } from "../errors.js";
+import { needsKey } from "../errors.js";
 import { h, liveView } from "../lib/dom.js";
 import { count, number } from "../lib/format.js";
 import { tableLink } from "../router.js";
@@ -15,7 +15,6 @@ const REFRESH_MS = 1500;
 const TONES = /** @type {const} */ ({ building: "accent", staged: "warning", ready: "good", failed: "danger" });
 const NONE = "No indexes yet. Declare one in `app.toml`, or run `kvdb index create`.";
 const NOT_OWNER = "Only the secret key can list indexes. To use one, enter its name above.";
-const OLD_NODE = "This node does not support indexes. Upgrade the cluster to filter and sort.";
 
 /**
  * @param {Bucket} bucket
@@ -47,10 +46,8 @@ export function indexCard(bucket, signal, onRead) {
   async function refresh(round) {
     let reason = NONE;
     const response = await bucket.get(bucket.route("indexes/"), round).catch((error) => {
-      const { status, code } = details(error);
-      if (needsKey(error)) reason = NOT_OWNER;
-      else if (status === 404 && code !== "bucket_not_found") reason = OLD_NODE;
-      else throw error;
+      if (!needsKey(error)) throw error;
+      reason = NOT_OWNER;
       return [];
     });
     const indexes = /** @type {IndexInfo[]} */ (response);

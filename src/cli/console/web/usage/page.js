@@ -85,7 +85,7 @@ function partsCard(open, signal) {
 function loadCard(title, names, signal, sample) {
   const rows = table({ ...names, ...FIGURES });
   const follow = checkbox("Follow", true);
-  const missing = notice("warning", "A node did not respond or runs an older release. Its load is missing.");
+  const missing = notice("warning", "A node did not respond. Its load is missing.");
   const partial = h("div", { hidden: true }, missing);
   const note = h("div");
   /** @type {{usage: Usage, time: number} | undefined} */
