@@ -8,7 +8,7 @@ import pytest
 
 pytest.register_assert_rewrite("harness", "servers")
 
-from harness import ADMIN_KEY, SECRET_KEY, Bucket, Console, checked_page, chromium, start_cluster  # noqa: E402
+from harness import ADMIN_KEY, APP_FILES, SECRET_KEY, Bucket, Console, checked_page, chromium, start_cluster  # noqa: E402
 
 
 @pytest.fixture(scope="session")
@@ -52,6 +52,15 @@ def page(browser):
 @pytest.fixture
 def bucket(node, http):
     return Bucket(node, http)
+
+
+@pytest.fixture
+def app(bucket, tmp_path):
+    for name, text in APP_FILES.items():
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text(text)
+    bucket.push(tmp_path)
+    return bucket
 
 
 def load_million(bucket):

@@ -20,6 +20,21 @@ NO_WINDOW_PAGES = (
     "--disable-features=InitialWebUI,PreloadTopChromeWebUI,SpareRendererForSitePerProcess,"
     "WebUIOmniboxAimPopup,WebUIOmniboxFullPopup,WebUIOmniboxPopup,WebUIReloadButton"
 )
+APP_FILES = {
+    "app.toml": 'main = "api"\n[callable]\nopen = {}\n',
+    "scripts/open.luau": "print(1)",
+    "public/page.html": "<h1 id=injected>Hello</h1>",
+    "scripts/work.luau": 'assert(kvdb.get("ready"), "not ready") kvdb.incr("done")',
+    "scripts/api.luau": """kvdb.serve({
+        ["POST /notes"] = function()
+            kvdb.set("note", kvdb.req.body)
+            return {kvdb.req.headers.authorization}
+        end,
+        ["GET /log"] = function() print("note " .. kvdb.var.n) end,
+        ["GET /old"] = function() kvdb.redirect("/new") end,
+        ["GET /live"] = function() kvdb.watch("note") end,
+    })""",
+}
 
 expect.set_options(timeout=DEADLINE * 1000)
 

@@ -3,35 +3,9 @@
 import re
 from urllib.parse import quote
 
-import pytest
-from harness import ADMIN_KEY, Console, button, confirm, expect_toast, field, link, poll_now, tab
+from harness import ADMIN_KEY, APP_FILES, Console, button, confirm, expect_toast, field, link, poll_now, tab
 from playwright.sync_api import expect
 from servers import wait_for
-
-FILES = {
-    "app.toml": 'main = "api"\n[callable]\nopen = {}\n',
-    "scripts/open.luau": "print(1)",
-    "public/page.html": "<h1 id=injected>Hello</h1>",
-    "scripts/work.luau": 'assert(kvdb.get("ready"), "not ready") kvdb.incr("done")',
-    "scripts/api.luau": """kvdb.serve({
-        ["POST /notes"] = function()
-            kvdb.set("note", kvdb.req.body)
-            return {kvdb.req.headers.authorization}
-        end,
-        ["GET /log"] = function() print("note " .. kvdb.var.n) end,
-        ["GET /old"] = function() kvdb.redirect("/new") end,
-        ["GET /live"] = function() kvdb.watch("note") end,
-    })""",
-}
-
-
-@pytest.fixture
-def app(bucket, tmp_path):
-    for name, text in FILES.items():
-        (tmp_path / name).parent.mkdir(exist_ok=True)
-        (tmp_path / name).write_text(text)
-    bucket.push(tmp_path)
-    return bucket
 
 
 def test_a_job_is_retried_and_another_cancelled(page, console, app):
@@ -100,7 +74,8 @@ def test_a_token_follows_a_job_to_its_request(page, stack, app):
 
 
 def test_a_declared_job_cannot_be_cancelled(page, console, app, tmp_path):
-    (tmp_path / "app.toml").write_text(FILES["app.toml"] + '[jobs]\nyearly = {script = "work", cron = "0 0 1 1 *"}\n')
+    jobs = '[jobs]\nyearly = {script = "work", cron = "0 0 1 1 *"}\n'
+    (tmp_path / "app.toml").write_text(APP_FILES["app.toml"] + jobs)
     app.push(tmp_path)
     app.call("PUT", "~/jobs/later", json={"script": "work", "delay": 3600})
     console.open(page, app.route("jobs"))
@@ -137,7 +112,7 @@ def test_pasted_names_are_found_despite_spaces(page, console, app, http):
 def test_private_scripts_are_shown_to_run_as_the_owner(page, console, app):
     for name in ("api", "work"):
         console.open(page, app.route("scripts", name))
-        expect(field(page, "Source")).to_have_value(FILES[f"scripts/{name}.luau"])
+        expect(field(page, "Source")).to_have_value(APP_FILES[f"scripts/{name}.luau"])
         expect(page.get_by_text("Private: runs as owner")).to_be_visible()
         expect(field(page, "Permissions")).to_be_hidden()
     tab(page, "Versions").click()
@@ -249,7 +224,7 @@ def test_the_app_is_described(page, console, app, http):
         expect(link).to_have_attribute("href", f"http://notes.localhost:{app.node.port}/")
     expect(field(page, "Secrets")).to_contain_text("PAY_KEY")
     button(page, "page.html").click()
-    expect(page.locator("dialog pre")).to_have_text(FILES["public/page.html"])
+    expect(page.locator("dialog pre")).to_have_text(APP_FILES["public/page.html"])
 
 
 def test_the_request_form(page, console, app):
@@ -284,7 +259,7 @@ def test_saving_a_pushed_script_warns(page, console, app):
     field(page, "Source").fill("print(1)")
     button(page, "Save").click()
     expect(page.get_by_role("dialog")).to_contain_text("The next kvdb push replaces your change")
-    assert app.source("work") == FILES["scripts/work.luau"]
+    assert app.source("work") == APP_FILES["scripts/work.luau"]
     confirm(page, "Save anyway")
     expect_toast(page, "Saved")
     assert app.source("work") == "print(1)"

@@ -22,7 +22,7 @@
  * @typedef {{time: number, node: number, version: number, caller: string, status: number, error: string,
  *   traceback?: string}} Failure
  * @typedef {{key?: string, key_base64?: string, value?: unknown, value_base64?: string,
- *   truncated?: boolean}} Write
+ *   truncated?: boolean, expires_at?: number, expiry_changed?: boolean}} Write
  * @typedef {Record<"reads" | "writes" | "jobs" | "logs" | "refused_writes" | "output_bytes", number>} Totals
  * @typedef {{script: string, line: number, micros: number, fuel: number, reads: number, writes: number}} LineCost
  * @typedef {{status: number, headers: Record<string, string>, output?: string, output_base64?: string, error?: string,

@@ -2,12 +2,12 @@
 
 import { relay } from "../api.js";
 import { UNKNOWN_OUTCOME } from "../errors.js";
-import { fromArray, fromText } from "../lib/bytes.js";
+import { fromArray } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
 import { duration } from "../lib/format.js";
-import { dryRun, dryRunResult, headerList, splitTarget, statusBadge } from "../scripts/dry-run.js";
-import { requestFields } from "../scripts/request-fields.js";
-import { scriptPath } from "../scripts/store.js";
+import { dryRun, dryRunResult, headerList, statusBadge } from "../scripts/dry-run.js";
+import { appRequest, requestFields } from "../scripts/request-fields.js";
+import { readScript } from "../scripts/store.js";
 import { action, button, field, form, input, submit } from "../ui/controls.js";
 import { ask } from "../ui/dialog.js";
 import { notice } from "../ui/feedback.js";
@@ -31,7 +31,7 @@ export function requestCard(bucket, { config: { main } }) {
   const fields = requestFields("GET");
   const result = h("div", { class: "slot stack", "aria-live": "polite" });
   const buttons = h("div", "row end");
-  const read = () => ({ ...fields.read(), ...splitTarget(target.value) });
+  const read = () => appRequest(fields.read(), target.value);
 
   const send = action(buttons, result, async () => {
     const request = read();
@@ -40,12 +40,9 @@ export function requestCard(bucket, { config: { main } }) {
     fill(result, await exchange(bucket, request));
   });
   const tryOut = action(buttons, result, async () => {
-    const { body, ...request } = read();
-    const source = (await bucket.call({ path: `${scriptPath(bucket, main ?? "")}?source` })).text();
-    fill(
-      result,
-      dryRunResult(await dryRun(bucket, { ...request, name: main, source, body_base64: btoa(fromText(body)) })),
-    );
+    const script = await readScript(bucket, main ?? "");
+    if (!script) throw new Error("The app has changed. Reload the page.");
+    fill(result, dryRunResult(await dryRun(bucket, script, read())));
   });
   fill(buttons, main && button("Dry run", tryOut, { symbol: "play" }), submit("Send"));
   const hint = h(

@@ -4,20 +4,26 @@ import { details, explain } from "../errors.js";
 import { fromFields, fromText } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
 import { isJson } from "../lib/editable.js";
-import { count, duration, number, size } from "../lib/format.js";
+import { count, dateTime, duration, number, size } from "../lib/format.js";
 import { VERBATIM, action, field, form, input, select } from "../ui/controls.js";
 import { notice } from "../ui/feedback.js";
 import { icon } from "../ui/icons.js";
 import { badge, facts, muted } from "../ui/layout.js";
 import { showBody, showBytes, showMessage, showText } from "../ui/text.js";
-import { requestFields } from "./request-fields.js";
+import { appRequest, requestFields, scriptRequest } from "./request-fields.js";
 
 /** @import { Bucket } from "../api.js" */
 /** @import { Child } from "../lib/dom.js" */
-/** @import { DryRun, LineCost, Write } from "../types.js" */
+/** @import { Callers, DryRun, LineCost, Mode, Write } from "../types.js" */
+/** @import { Content } from "./request-fields.js" */
+/** @typedef {Mode & Callers & {name?: string, source: string}} Script */
+/**
+ * A request without a `path` calls the script at its own URL. `jobArgs` is JSON, or empty for none.
+ * @typedef {(Content & {path?: string, query: string, isAnonymous?: boolean}) | {jobArgs: string}} Call
+ */
 /**
  * @typedef {object} Subject
- * @property {() => {name?: string, source: string}} script
+ * @property {() => Script} script
  * @property {(message: string) => boolean} onError Gets "" for no error. True if it has shown the message.
  */
 
@@ -53,27 +59,22 @@ export function dryRunTab(bucket, initialRole, subject) {
     more.hidden = targetField.hidden = role.value === "job";
     argsField.hidden = role.value !== "job";
     targetField.querySelector("label")?.replaceChildren(role.value === "app" ? "Path and query" : "Query");
+    request.offerMethodsOf(role.value === "app" ? "app" : "script");
     target.placeholder = role.value === "app" ? "/api/items?limit=10" : "name=value&n=2";
   }
   role.addEventListener("change", adapt);
   adapt();
 
-  function readInput() {
-    if (role.value === "job") return jobInput(args.value);
-    const { body, ...head } = request.read();
-    const place =
-      role.value === "app" ? splitTarget(target.value) : { query: escapeTarget(target.value.replace(/^\?/, "")) };
-    return {
-      ...head,
-      ...place,
-      body_base64: btoa(fromText(body)),
-      as: role.value === "anonymous" ? "stranger" : undefined,
-    };
+  /** @returns {Call} */
+  function readCall() {
+    if (role.value === "job") return { jobArgs: args.value.trim() };
+    if (role.value === "app") return appRequest(request.read(), target.value);
+    return { ...scriptRequest(request.read(), target.value), isAnonymous: role.value === "anonymous" };
   }
 
   const run = action(start, result, async () => {
     try {
-      const outcome = await dryRun(bucket, { ...subject.script(), ...readInput() });
+      const outcome = await dryRun(bucket, subject.script(), readCall());
       subject.onError(outcome.error ?? "");
       fill(result, dryRunResult(outcome));
     } catch (error) {
@@ -85,37 +86,54 @@ export function dryRunTab(bucket, initialRole, subject) {
   return { element: h("div", "stack", form("stack tight", run, fields, more), result), run };
 }
 
-/** Percent-encodes what a URL cannot contain. @param {string} text */
-export const escapeTarget = (text) => text.replace(/[^!-~]|["#<>`\\]/gu, encodeURIComponent);
+/**
+ * The API's dry run knows no mode. There, `kvdb.live()` forbids writes as the mode does, and it moves no line.
+ * @param {string} source
+ */
+const withoutWrites = (source) => source.replace(/^\ufeff?(#!.*\r?\n)?/, "$&kvdb.live();");
 
-/** @param {string} text */
-export function splitTarget(text) {
-  const [path, ...query] = escapeTarget(text).split("?");
-  return { path: path.replace(/^\/?/, "/"), query: query.join("?") };
+/** The JSON of a dry run that has the rights of the real call. @param {Script} script @param {Call} call */
+function describeCall({ name, source, readonly, run_as, callers = "anyone" }, call) {
+  // A job ignores the mode.
+  if ("jobArgs" in call) {
+    const { jobArgs: args } = call;
+    if (args && !isJson(args)) throw new Error('The arguments are not JSON. Enter an object such as {"id": 1}.');
+    // Parsing the arguments would round large integers.
+    return `${JSON.stringify({ name, source }).slice(0, -1)},"job":{${args && `"args":${args}`}}}`;
+  }
+  const { body, isAnonymous, ...head } = call;
+  if (isAnonymous && callers !== "anyone") {
+    throw new Error("An anonymous call is rejected before this script runs, because app.toml does not allow it.");
+  }
+  return JSON.stringify({
+    ...head,
+    name,
+    source: readonly && !call.path ? withoutWrites(source) : source,
+    body_base64: btoa(fromText(body)),
+    as: isAnonymous && run_as !== "owner" ? "stranger" : undefined,
+  });
 }
 
-/** @param {string} args */
-function jobInput(args) {
-  if (args && !isJson(args)) throw new Error('The arguments are not JSON. Enter an object such as {"id": 1}.');
-  return { job: args ? { args: JSON.parse(args) } : {} };
-}
-
-/** @param {Bucket} bucket @param {object} json @returns {Promise<DryRun>} */
-export async function dryRun(bucket, json) {
-  const request = { method: "POST", path: bucket.route("dry-run"), json, idempotencyKey: null };
+/** @param {Bucket} bucket @param {Script} script @param {Call} call @returns {Promise<DryRun & {caveat?: string}>} */
+export async function dryRun(bucket, script, call) {
+  const content = { body: describeCall(script, call), headers: { "content-type": "application/json" } };
+  const request = { method: "POST", path: bucket.route("dry-run"), ...content, idempotencyKey: null };
   const response = await bucket.call(request).catch((error) => {
     // The client takes any POST for a write.
     throw Object.assign(error, { applied: "no" });
   });
   // A written number keeps its spelling, such as 1.50.
-  return JSON.parse(response.text().replace(/(?<=[,{]"value":)-?\d[\d.eE+-]*(?=[,}])/g, '"$&"'));
+  const run = JSON.parse(response.text().replace(/(?<=[,{]"value":)-?\d[\d.eE+-]*(?=[,}])/g, '"$&"'));
+  // Nothing makes the dry run of an app's request read-only.
+  const differs = script.readonly && "path" in call && run.totals.writes + run.totals.jobs > 0;
+  return differs ? { ...run, caveat: "The script is read-only, so a real request rejects these writes." } : run;
 }
 
 /** @param {number} status */
 export const statusBadge = (status) =>
   badge(`Status ${status}`, status < 400 ? "good" : status < 500 ? "warning" : "danger");
 
-/** @param {DryRun} run */
+/** @param {DryRun & {caveat?: string}} run */
 export function dryRunResult(run) {
   const { fuel, micros, memory } = run.cost;
   // A small call fits into memory that the VM has already, so it reports 0.
@@ -129,12 +147,13 @@ export function dryRunResult(run) {
   );
   return [
     h("div", "row", statusBadge(run.status), h("span", "hint", "Nothing was committed")),
+    run.caveat && notice("warning", run.caveat),
     run.error && notice("danger", showMessage(run.error)),
     shorteningNotice(run, output.bytes),
     h("div", "figures small", facts(figures)),
     output.bytes > 0 && part("Output", output.element),
     lines("Reads", run.reads.map(showText), totals.reads, "No keys"),
-    lines("Writes", run.writes.map(showWrite), totals.writes, "No keys"),
+    lines("Writes", run.writes.map((write) => [showWrite(write), showExpiry(write)].flat()), totals.writes, "No keys"),
     lines("Rejected writes", (run.refused_writes ?? []).map(showMessage), totals.refused_writes),
     lines("Jobs", jobs, totals.jobs),
     lines("Log", run.logs.map(showText), totals.logs),
@@ -224,4 +243,10 @@ function showWrite(write) {
   const rest = write.value.length - VALUE_SHOWN_MAX;
   const value = h("span", "token-string", showText(write.value.slice(0, VALUE_SHOWN_MAX)));
   return [key, muted(" = "), value, rest > 0 && muted(`… ${over}${count(rest, "more character")}`)];
+}
+
+/** @param {Write} write */
+function showExpiry({ expires_at: time, expiry_changed: hasChanged }) {
+  if (time) return muted(`, ${hasChanged ? "now " : ""}expires at ${dateTime(time)}`);
+  return hasChanged && muted(", no longer expires");
 }

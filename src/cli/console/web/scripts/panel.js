@@ -88,7 +88,12 @@ export class ScriptPanel {
     this.#nextTabSignal = successive(signal);
     const role = this.name && this.name === app?.config.main ? "app" : "script";
     this.#dryRun = dryRunTab(bucket, role, {
-      script: () => ({ name: this.name || this.#nameInput.value || undefined, source: this.#source }),
+      script: () => ({
+        ...this.#mode,
+        name: this.name || this.#nameInput.value || undefined,
+        source: this.#source,
+        callers: this.#callersKind,
+      }),
       onError: (message) => this.#showError(message),
     });
     const save = action(this.element, this.#errors, () => this.#save());

@@ -1,9 +1,16 @@
-// The method, headers and body of a request, for dry runs and for the app's request form.
+// The method, target, headers and body of a request to a script or an app.
 
 import { h } from "../lib/dom.js";
 import { VERBATIM, field, select } from "../ui/controls.js";
 
+/** @typedef {{method: string, headers: Record<string, string>, body: string}} Content */
+
 const METHODS = ["GET", "POST", "PUT", "PATCH", "DELETE"];
+/** At a script's URL, the other methods replace or delete it. */
+const SCRIPT_METHODS = ["GET", "POST"];
+/** With one of these flags, a GET describes the script. */
+const DESCRIPTIONS = ["source", "versions", "metrics", "failures"];
+const CREDENTIALS = ["key", "access_token"];
 
 /** @param {string} initialMethod */
 export function requestFields(initialMethod) {
@@ -14,6 +21,14 @@ export function requestFields(initialMethod) {
   return {
     method: field("Method", method),
     content,
+    /** @param {"script" | "app"} receiver */
+    offerMethodsOf(receiver) {
+      for (const option of method.options) {
+        option.disabled = receiver === "script" && !SCRIPT_METHODS.includes(option.value);
+      }
+      if (method.selectedOptions[0].disabled) method.value = "POST";
+    },
+    /** @returns {Content} */
     read() {
       const type = body.value ? [["content-type", "application/json"]] : [];
       const lines = headers.value.split("\n").filter((line) => line.trim());
@@ -29,4 +44,31 @@ function parseHeader(line) {
   const match = /^\s*([\w!#$%&'*+.^|~-]+):([\t -~]*)$/.exec(line);
   if (!match) throw new Error(`“${line}” is not a header. Write one on each line, in ASCII, as Name: value.`);
   return [match[1].toLowerCase(), match[2].trim()];
+}
+
+/** Percent-encodes what a URL cannot contain. @param {string} text */
+const escapeTarget = (text) => text.replace(/[^!-~]|["#<>`\\]/gu, encodeURIComponent);
+
+/** @param {Content} content @param {string} target The path and the query. */
+export function appRequest(content, target) {
+  const [path, ...query] = escapeTarget(target).split("?");
+  return { ...content, path: path.replace(/^\/?/, "/"), query: query.join("?") };
+}
+
+/**
+ * Fails for a request that would not call the script, or not as the chosen caller.
+ * @param {Content} content
+ * @param {string} typedQuery
+ */
+export function scriptRequest(content, typedQuery) {
+  const query = escapeTarget(typedQuery.replace(/^\?/, ""));
+  for (const [name, value] of new URLSearchParams(query)) {
+    const describes = DESCRIPTIONS.includes(name) && /^(|1|true|yes|on)$/i.test(value);
+    const isCommand = name === "dry_run" || (content.method === "GET" ? describes : name === "rollback");
+    if (isCommand || CREDENTIALS.includes(name)) {
+      throw new Error(`KVdb reserves the parameter \`${name}\`. Rename it, or send it in the body.`);
+    }
+  }
+  if ("authorization" in content.headers) throw new Error("Remove the header `Authorization`, and choose the caller.");
+  return { ...content, query };
 }
