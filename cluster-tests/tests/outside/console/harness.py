@@ -142,6 +142,15 @@ class Bucket:
         return f"/buckets/{self.name}/{section}" + (f"/{quote(item, safe='')}" if item else "")
 
 
+def post(bucket, kind, name, action, content="", **params):
+    return bucket.call("POST", f"~/{kind}/{quote(name, safe='')}/{action}", content=content, params=params).json()
+
+
+def add_dead_letter(bucket, name, id, payload="", error="failed"):
+    post(bucket, "queues", name, "push", payload, id=id, attempts=1)
+    post(bucket, "queues", name, "nack", receipt=post(bucket, "queues", name, "take")["receipt"], error=error)
+
+
 def watches(http):
     """The number of watches that a node serves."""
     return float(re.search(r"^kvdb_http_watches (.*)", http.get("/metrics").text, re.MULTILINE)[1])

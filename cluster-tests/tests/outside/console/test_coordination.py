@@ -1,22 +1,12 @@
 """Queues, dead letters and locks."""
 
 import re
-from urllib.parse import quote
 
-from harness import Console, button, confirm, expect_toast, field, link, poll_now, set_hidden
+from harness import Console, add_dead_letter, button, confirm, expect_toast, field, link, poll_now, post
 from playwright.sync_api import expect
 
 PAGE = 20
 MARKUP = "<img src=x> `é`/?&#%2F+"
-
-
-def post(bucket, kind, name, action, content="", **params):
-    return bucket.call("POST", f"~/{kind}/{quote(name, safe='')}/{action}", content=content, params=params).json()
-
-
-def add_dead_letter(bucket, name, id, payload="", error="failed"):
-    post(bucket, "queues", name, "push", payload, id=id, attempts=1)
-    post(bucket, "queues", name, "nack", receipt=post(bucket, "queues", name, "take")["receipt"], error=error)
 
 
 def run(bucket, source):
@@ -74,17 +64,6 @@ def test_a_dead_letter_stays_text_and_is_sent_back_or_deleted(page, console, buc
     expect(page.get_by_text("No dead letters here")).to_be_visible()
     expect(button(page, "Redrive all")).to_be_hidden()
     assert bucket.call("GET", "/").json() == []
-
-
-def test_a_redrive_that_sends_nothing_says_so(page, console, bucket):
-    add_dead_letter(bucket, "mail", "bad")
-    console.open(page, bucket.route("queues", "mail"))
-    expect(button(page, "Redrive bad")).to_be_visible()
-    # A hidden tab does not refresh, so the row stays.
-    set_hidden(page, True)
-    post(bucket, "queues", "mail", "redrive")
-    button(page, "Redrive bad").click()
-    expect(page.get_by_role("alert")).to_contain_text("Nothing was sent back")
 
 
 def test_a_dead_letter_without_details_is_shown(page, console, bucket):

@@ -115,7 +115,7 @@ export class Bucket {
     return (await this.call({ path, signal })).json();
   }
 
-  /** @param {AbortSignal} signal */
+  /** @param {AbortSignal} [signal] */
   async policy(signal) {
     return /** @type {Policy} */ (await this.get(`/${this.name}?policy`, signal));
   }

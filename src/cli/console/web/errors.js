@@ -50,3 +50,17 @@ export function explain(error) {
   if (needsKey(error)) return `${sentence(message)} Use another key.`;
   return code ? sentence(message) : message;
 }
+
+/**
+ * Fails if a thing is no longer as the page has shown it. This is for writes that take no condition, so it leaves the
+ * moment between its read and the write.
+ * @template T
+ * @param {string} noun
+ * @param {T} seen
+ * @param {T | undefined} current
+ */
+export function requireUnchanged(noun, seen, current) {
+  if (JSON.stringify(seen) === JSON.stringify(current)) return;
+  const cause = current === undefined ? "is gone" : "has changed since you saw it";
+  throw new Error(`Nothing was done, because the ${noun} ${cause}.`);
+}

@@ -11,7 +11,7 @@ import { sleep, successive } from "./lib/tasks.js";
 import { bucketLink, restoreAddress, startRouter } from "./router.js";
 import { sidebar } from "./sidebar.js";
 import { requestToken, shareToken, takeToken } from "./token.js";
-import { button } from "./ui/controls.js";
+import { button, ignoreRepeatedPresses } from "./ui/controls.js";
 import { clearErrors, empty, errorNotice, loading, toasts } from "./ui/feedback.js";
 import { showMessage } from "./ui/text.js";
 import { usagePage } from "./usage/page.js";
@@ -102,5 +102,6 @@ function reconnect() {
 }
 
 addEventListener("hashchange", () => takeToken() && (started ? reconnect() : start()));
+ignoreRepeatedPresses();
 takeToken();
 start();

@@ -7,6 +7,7 @@ import { jobLink, logLine } from "../scripts/entries.js";
 import { notice, poll } from "../ui/feedback.js";
 import { remark } from "../ui/layout.js";
 import { code } from "../ui/text.js";
+import { findJob } from "./job-store.js";
 
 /** @import { Bucket } from "../api.js" */
 /** @import { Job, LogEntry, Scheduler } from "../types.js" */
@@ -28,13 +29,12 @@ const RUNS_MAX = 20;
 export function blockedQueues(bucket, signal) {
   const element = h("div", "slot stack");
   const show = liveView(element, (/** @type {Blockage[]} */ all) => all.map((one) => blockage(bucket.name, one)));
-  /** @param {Record<string, string | number | undefined>} query @param {AbortSignal} round */
-  const list = (query, round) => bucket.call({ path: bucket.route("jobs/"), query, signal: round });
 
   /** @param {AbortSignal} round */
   async function refresh(round) {
     const { jobs } = /** @type {Scheduler} */ (await bucket.get(bucket.route("scheduler"), round));
-    const response = await list({ state: jobs > FILTERED_MAX ? undefined : "queued", limit: QUEUED_MAX }, round);
+    const query = { state: jobs > FILTERED_MAX ? undefined : "queued", limit: QUEUED_MAX };
+    const response = await bucket.call({ path: bucket.route("jobs/"), query, signal: round });
     /** @type {Map<string, number>} */
     const lengths = new Map();
     for (const { blocked_by: id } of /** @type {Job[]} */ (response.json())) {
@@ -42,9 +42,8 @@ export function blockedQueues(bucket, signal) {
     }
     const blocked = [];
     for (const [id, waiting] of [...lengths].sort((a, b) => b[1] - a[1]).slice(0, QUEUES_MAX)) {
-      // Unlike the job itself, a list has no payloads.
-      const [first] = /** @type {Job[]} */ ((await list({ prefix: id, limit: 1 }, round)).json());
-      const isStuck = first?.id === id && (first.error || (first.state === "scheduled" && first.next > Date.now()));
+      const first = await findJob(bucket, id, round);
+      const isStuck = first && (first.error || (first.state === "scheduled" && first.next > Date.now()));
       if (isStuck) blocked.push({ first, waiting, isPartial: response.headers.has("x-kvdb-cursor") });
     }
     show(blocked);

@@ -1,6 +1,6 @@
 // The section Jobs.
 
-import { orMissing } from "../errors.js";
+import { orMissing, requireUnchanged } from "../errors.js";
 import { toText } from "../lib/bytes.js";
 import { fill, h, liveView } from "../lib/dom.js";
 import { editableJson } from "../lib/editable.js";
@@ -15,6 +15,7 @@ import { empty, load, notice, poll, toast } from "../ui/feedback.js";
 import { badge, card, cursorPager, facts, table } from "../ui/layout.js";
 import { code, showBlock, showMessage, showText } from "../ui/text.js";
 import { blockedQueues, recentRuns } from "./job-diagnosis.js";
+import { cancelJob, jobPath, runJob } from "./job-store.js";
 
 /** @import { Bucket } from "../api.js" */
 /** @import { Bytes } from "../lib/bytes.js" */
@@ -86,9 +87,6 @@ export function jobsSection(bucket, signal) {
 export const repetition = ({ cron, timezone, every }) =>
   cron ? `${cron} (${timezone ?? "UTC"})` : every ? `every ${duration(every)}` : "";
 
-/** @param {Bucket} bucket @param {string} id */
-const jobPath = (bucket, id) => bucket.route(`jobs/${encodeURIComponent(id)}`);
-
 /** @param {JobSpec} job */
 const target = (job) => (job.script ? code(job.script) : h("span", {}, "Send to ", code(job.endpoint ?? "")));
 
@@ -110,14 +108,14 @@ function jobTable(bucket, perform) {
     ],
     Next: ({ state, next }) => state === "scheduled" && dateTime(next),
     Attempts: ({ attempted, job }) => `${attempted} of ${job.attempts}`,
-    Actions: ({ id, state }) => {
+    Actions: (seen) => {
+      const { id, state } = seen;
       const verb = state === "failed" ? "Retry" : "Run now";
-      const run = () =>
-        bucket.call({ method: "POST", path: jobPath(bucket, id) }).then(() => toast("The job is due now"));
+      const run = () => runJob(bucket, seen).then(() => toast("The job is due now"));
       return [
         ["failed", "scheduled"].includes(state) && button(verb, () => perform(run), { name: `${verb} ${id}` }),
         !id.startsWith(DECLARED_PREFIX) &&
-          button("Cancel", () => perform(() => cancel(bucket, id)), { kind: "danger", name: `Cancel ${id}` }),
+          button("Cancel", () => perform(() => cancel(bucket, seen)), { kind: "danger", name: `Cancel ${id}` }),
       ];
     },
   });
@@ -160,10 +158,10 @@ function jobFacts(bucket, { id, state, next, attempted, error, job, ...info }) {
   });
 }
 
-/** @param {Bucket} bucket @param {string} id */
-async function cancel(bucket, id) {
-  const body = h("p", {}, code(id), " is removed and does not run again. A request that was sent is not undone.");
-  const run = () => bucket.call({ method: "DELETE", path: jobPath(bucket, id) });
+/** @param {Bucket} bucket @param {Job} seen */
+async function cancel(bucket, seen) {
+  const body = h("p", {}, code(seen.id), " is removed and does not run again. A request that was sent is not undone.");
+  const run = () => cancelJob(bucket, seen);
   const question = { title: "Cancel this job?", body, verb: "Cancel job", decline: "Keep job", danger: true, run };
   if (await ask(question)) toast("Job cancelled");
 }
@@ -177,12 +175,13 @@ function schedulerBar(bucket, { jobs, failed, paused, enabled, disk_full: isFull
     copy: [h("p", {}, "This bucket is a copy, so its overdue jobs may have run in the original."), overdue],
     running: h("p", {}, "No job of this bucket starts until you resume. Open requests finish."),
   }[paused ?? "running"];
-  const run = () =>
-    bucket.call({
-      method: "PUT",
-      path: bucket.route("scheduler"),
-      json: { paused: !paused, overdue: paused === "copy" ? overdue.value : undefined },
-    });
+  async function run() {
+    const path = bucket.route("scheduler");
+    const current = /** @type {Scheduler} */ (await bucket.get(path));
+    requireUnchanged("state of the jobs", [paused], [current.paused]);
+    const json = { paused: !paused, overdue: paused === "copy" ? overdue.value : undefined };
+    await bucket.call({ method: "PUT", path, json });
+  }
   const toggle = button(verb, () => ask({ title: `${verb} all jobs?`, body, verb, run }).then(reload));
   const status = h(
     "span",

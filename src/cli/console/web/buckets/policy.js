@@ -1,6 +1,7 @@
 // The section Access: the policy in words, its keys and limits, and the bucket's deletion.
 
 import { keys } from "../api.js";
+import { requireUnchanged } from "../errors.js";
 import { randomKey } from "../lib/bytes.js";
 import { h } from "../lib/dom.js";
 import { duration, number, size } from "../lib/format.js";
@@ -73,9 +74,8 @@ function keysCard(bucket, policy) {
       Meaning: ({ meaning }) => meaning,
       Actions: ({ key, isSet }) => {
         const verb = isSet ? "Replace" : "Set";
-        return (
-          policy.has_secret_key && button(verb, () => setKey(bucket, key, isSet), { name: `${verb} ${KEY_NAMES[key]}` })
-        );
+        const name = `${verb} ${KEY_NAMES[key]}`;
+        return policy.has_secret_key && button(verb, () => setKey(bucket, policy, key, isSet), { name });
       },
     },
     rows,
@@ -87,11 +87,20 @@ function keysCard(bucket, policy) {
   return card("Policy", null, h("div", "pad", summary), list.element);
 }
 
-/** @param {Bucket} bucket @param {object} change */
-const changePolicy = (bucket, change) => bucket.call({ method: "PATCH", path: `/${bucket.name}`, json: change });
+/**
+ * @param {Bucket} bucket
+ * @param {Policy} seen
+ * @param {(keyof Policy)[]} premises The settings that the user's decision rests on.
+ * @param {object} change
+ */
+async function changePolicy(bucket, seen, premises, change) {
+  const pick = (/** @type {Policy} */ policy) => premises.map((name) => policy[name]);
+  requireUnchanged("policy", pick(seen), pick(await bucket.policy()));
+  await bucket.call({ method: "PATCH", path: `/${bucket.name}`, json: change });
+}
 
-/** @param {Bucket} bucket @param {KeyField} name @param {boolean} isSet */
-async function setKey(bucket, name, isSet) {
+/** @param {Bucket} bucket @param {Policy} policy @param {KeyField} name @param {boolean} isSet */
+async function setKey(bucket, policy, name, isSet) {
   const key = input({ value: randomKey(), required: true, class: "mono", pattern: "[!-~]+" });
   const keep = checkbox("Keep the tokens of the current key valid");
   const signs = name === "signing_key";
@@ -104,7 +113,8 @@ async function setKey(bucket, name, isSet) {
     isSet && signs && keep.element,
   ];
   async function run() {
-    await changePolicy(bucket, { [name]: key.value, keep_signing_key: keep.box.checked || undefined });
+    const change = { [name]: key.value, keep_signing_key: keep.box.checked || undefined };
+    await changePolicy(bucket, policy, [signs ? "signing_keys" : `has_${name}`], change);
     if (name === "secret_key") keys.remember(bucket.name, key.value);
   }
   const verb = isSet ? "Replace" : "Set";
@@ -130,7 +140,8 @@ async function toggleStrict(bucket, policy, verb) {
     ? "Calls that work today may fail. Look for warnings in the log first."
     : "Scripts that rely on it continue after a failed write, and commit the rest.";
   const body = [h("p", {}, effect), strict && !policy.has_write_key && open.element];
-  const run = () => changePolicy(bucket, { strict, open_writes: open.box.checked || undefined });
+  const run = () =>
+    changePolicy(bucket, policy, ["has_write_key"], { strict, open_writes: open.box.checked || undefined });
   if (await ask({ title: `${verb} strict mode?`, body, verb, danger: true, run })) rebuild();
 }
 
@@ -160,9 +171,12 @@ async function editLimits(bucket, policy) {
   const labels = ["Default expiry in seconds", "Maximum keys", "Maximum bytes"];
   const inputs = names.map((name) => input({ name, value: policy[name], required: true, pattern: "\\d+" }));
   const body = inputs.map((control, index) => field(labels[index], control, "0 for none"));
-  // Only what was edited, so that someone else's change to another limit stays.
-  const edited = () => inputs.filter((control) => control.value !== control.defaultValue);
-  const run = () => changePolicy(bucket, Object.fromEntries(edited().map(({ name, value }) => [name, value])));
+  function run() {
+    // Only what was edited, so that someone else's change to another limit stays.
+    const typed = Object.fromEntries(inputs.map(({ name, value }) => [name, value]));
+    const edited = names.filter((name) => typed[name] !== String(policy[name]));
+    return changePolicy(bucket, policy, edited, Object.fromEntries(edited.map((name) => [name, typed[name]])));
+  }
   if (await ask({ title: "Edit limits", body, verb: "Save", run })) rebuild();
 }
 

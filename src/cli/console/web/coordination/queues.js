@@ -1,6 +1,7 @@
 // The section Queues.
 
-import { fromFields } from "../lib/bytes.js";
+import { deleteKey, findEntry } from "../data/store.js";
+import { fromFields, fromText } from "../lib/bytes.js";
 import { h, liveView } from "../lib/dom.js";
 import { count, dateTime, duration, number } from "../lib/format.js";
 import { action, button } from "../ui/controls.js";
@@ -13,6 +14,9 @@ import { PAGE, livePages, namedSection, pathOf } from "./names.js";
 /** @import { Bucket } from "../api.js" */
 /** @import { DeadLetter, QueueCounts } from "../types.js" */
 /** @import { Kind } from "./names.js" */
+/** @typedef {{bucket: Bucket, name: string, id: string, revision: number}} Seen A dead letter of the queue `name`. */
+
+const GONE = "Nothing was done, because the dead letter was already redriven or deleted.";
 
 /** @type {Kind<QueueCounts>} */
 const QUEUES = {
@@ -40,7 +44,11 @@ function queuePage(bucket, name, signal) {
   const showCounts = liveView(figures, (/** @type {QueueCounts} */ counts) =>
     facts(Object.fromEntries(Object.entries(QUEUES.columns).map(([label, render]) => [label, render(counts)]))),
   );
-  const letters = letterTable(bucket, name, (change) => action(errors, errors, () => change().then(list.reload))());
+  /** The revision of the bucket that the table shows. */
+  let shown = 0;
+  const letters = letterTable((change, id) =>
+    action(errors, errors, () => change({ bucket, name, id, revision: shown }).then(list.reload))(),
+  );
   const all = button("Redrive all", () => redriveAll(bucket, name).then((done) => done && list.restart()));
   all.hidden = none.hidden = true;
   const list = livePages(signal, async (cursor, round) => {
@@ -50,14 +58,15 @@ function queuePage(bucket, name, signal) {
     const page = /** @type {{jobs: DeadLetter[], cursor?: string}} */ (response.json());
     showCounts(counts);
     letters.update(page.jobs);
+    shown = Number(response.headers.get("x-kvdb-revision"));
     [all.hidden, none.hidden] = [counts.dead === 0, page.jobs.length > 0];
     return page.cursor;
   });
   return [figures, card("Dead letters", all, errors, letters.element, none, list.elements)];
 }
 
-/** @param {Bucket} bucket @param {string} name @param {(change: () => Promise<unknown>) => void} perform */
-function letterTable(bucket, name, perform) {
+/** @param {(change: (letter: Seen) => Promise<void>, id: string) => void} perform */
+function letterTable(perform) {
   return table({
     ID: (/** @type {DeadLetter} */ letter) =>
       h("button", { type: "button", class: "link", onclick: () => showLetter(letter) }, code(letter.id)),
@@ -65,8 +74,8 @@ function letterTable(bucket, name, perform) {
     Failed: ({ failed_at: time }) => (time === null ? muted("unknown") : dateTime(time)),
     Attempts: ({ attempts }) => attempts ?? muted("unknown"),
     Actions: ({ id }) => [
-      button("Redrive", () => perform(() => redriveOne(bucket, name, id)), { name: `Redrive ${id}` }),
-      button("Delete", () => perform(() => remove(bucket, name, id)), { kind: "danger", name: `Delete ${id}` }),
+      button("Redrive", () => perform(redriveOne, id), { name: `Redrive ${id}` }),
+      button("Delete", () => perform(remove, id), { kind: "danger", name: `Delete ${id}` }),
     ],
   });
 }
@@ -83,10 +92,18 @@ async function redrive(bucket, name, query) {
   return /** @type {{redriven: number, replaced?: number, cursor?: string}} */ (response.json());
 }
 
-/** @param {Bucket} bucket @param {string} name @param {string} id */
-async function redriveOne(bucket, name, id) {
-  const { redriven } = await redrive(bucket, name, { id });
-  if (redriven === 0) throw new Error("Nothing was sent back: the dead letter was already redriven or deleted.");
+/** The key of a dead letter. Fails if that is gone, or holds a later one with the same ID. @param {Seen} letter */
+async function entryOf({ bucket, name, id, revision }) {
+  const entry = await findEntry(bucket, fromText(`${name}@queue:dead:${id}`));
+  if (!entry || entry.version > revision) throw new Error(GONE);
+  return entry;
+}
+
+/** @param {Seen} letter */
+async function redriveOne(letter) {
+  await entryOf(letter);
+  const { redriven } = await redrive(letter.bucket, letter.name, { id: letter.id });
+  if (redriven === 0) throw new Error(GONE);
   toast("Sent 1 job back");
 }
 
@@ -106,17 +123,20 @@ function redriveAll(bucket, name) {
       replaced += batch.replaced ?? 0;
       cursor = batch.cursor;
     } while (cursor);
-    const left = `. Left ${count(replaced, "dead letter")} that a push has replaced: redrive or delete each in its row.`;
+    const advice = "redrive or delete each in its row";
+    const left = `. Left ${count(replaced, "dead letter")} that a push has replaced: ${advice}.`;
     toast(`Sent ${count(total, "job")} back${replaced > 0 ? left : ""}`);
   }
   return ask({ title: "Redrive all dead letters?", body, verb: "Redrive all", run });
 }
 
-/** @param {Bucket} bucket @param {string} name @param {string} id */
-async function remove(bucket, name, id) {
-  const body = h("p", {}, code(id), " and its payload are deleted, and cannot be sent back.");
-  const txn = [{ delete: `${name}@queue:dead:${id}` }];
-  const run = () => bucket.call({ method: "POST", path: `/${bucket.name}`, json: { txn } });
+/** @param {Seen} letter */
+async function remove(letter) {
+  const body = h("p", {}, code(letter.id), " and its payload are deleted, and cannot be sent back.");
+  async function run() {
+    const { name, version } = await entryOf(letter);
+    await deleteKey(letter.bucket, name, version);
+  }
   const question = { title: "Delete this dead letter?", body, verb: "Delete", danger: true, run };
   if (await ask(question)) toast("Dead letter deleted");
 }

@@ -187,11 +187,17 @@ export class KeyPanel {
     this.#unsaved.hidden = !this.#isDirty();
   }
 
+  /** The content type of a write. @param {Stored | null} over The stored state that it replaces. */
+  #typeOver(over) {
+    const typed = this.#type.value;
+    return over && typed === this.#base?.type ? over.type : typed;
+  }
+
   /** @param {Stored | null} over The stored state that this write replaces. */
   async #save(over) {
     const key = this.#key ?? fromText(this.#name.value);
     const [value, typed, lifetime] = [this.#value.bytes, this.#type.value, this.#expiry.value];
-    const type = over && typed === this.#base?.type ? over.type : typed;
+    const type = this.#typeOver(over);
     const kept = over ? (over.expiresAt ? { expires_at: over.expiresAt } : { ttl: 0 }) : {};
     const expiry = lifetime ? { ttl: parseDuration(lifetime) } : kept;
     const expectsJson = this.#value.view === "JSON" || isJsonType(type);
@@ -242,7 +248,7 @@ export class KeyPanel {
     const overwrite = this.#action(async () => {
       const seen = this.#latest ?? null;
       const agreed = seen
-        ? confirmOverwrite(changes())
+        ? confirmOverwrite(seen, { type: this.#typeOver(seen), lifetime: this.#expiry.value }, changes())
         : confirmRecreation(this.#bucket, this.#expiry.value, this.#signal);
       if (await agreed) await this.#save(seen);
     });

@@ -1,10 +1,12 @@
 // Confirms a save that could lose data.
 
 import { h } from "../lib/dom.js";
-import { duration, parseDuration } from "../lib/format.js";
+import { dateTime, duration, parseDuration } from "../lib/format.js";
 import { ask } from "../ui/dialog.js";
+import { code } from "../ui/text.js";
 
 /** @import { Bucket } from "../api.js" */
+/** @import { Stored } from "./store.js" */
 
 export const confirmInvalidJson = () =>
   ask({
@@ -13,14 +15,22 @@ export const confirmInvalidJson = () =>
     verb: "Save anyway",
   });
 
-/** @param {HTMLElement | false | null} changes */
-export const confirmOverwrite = (changes) =>
-  ask({
-    title: "Overwrite their change?",
-    body: [h("p", {}, "Your value replaces theirs."), changes],
-    verb: "Overwrite",
-    danger: true,
-  });
+/**
+ * @param {Stored} theirs
+ * @param {{type: string, lifetime: string}} mine An empty lifetime keeps their expiry.
+ * @param {HTMLElement | false | null} changes Those of the value.
+ */
+export function confirmOverwrite(theirs, { type, lifetime }, changes) {
+  const showType = (/** @type {string} */ name) => (name ? code(name) : "none");
+  const expiry = theirs.expiresAt ? dateTime(theirs.expiresAt) : "never";
+  const body = [
+    h("p", {}, "Your value replaces theirs."),
+    type !== theirs.type && h("p", {}, "The content type changes from ", showType(theirs.type), " to ", showType(type)),
+    lifetime && h("p", {}, `Your lifetime replaces their expiry, which is ${expiry}.`),
+    changes,
+  ];
+  return ask({ title: "Overwrite their change?", body, verb: "Overwrite", danger: true });
+}
 
 /** @param {Bucket} bucket @param {string} lifetime As typed; empty for the default. @param {AbortSignal} signal */
 export async function confirmRecreation(bucket, lifetime, signal) {

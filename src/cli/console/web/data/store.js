@@ -46,6 +46,10 @@ const parseEntry = (entry) => ({
   expiresAt: entry.expires_at ?? 0,
 });
 
+/** @param {Bucket} bucket @param {Bytes} key @param {AbortSignal} [signal] */
+export const findEntry = async (bucket, key, signal) =>
+  (await listKeys(bucket, { prefix: key, limit: 1 }, signal)).entries.find(({ name }) => name === key);
+
 /**
  * Returns null for a missing key, and `known` if that is still current. The version is read before the value: if a
  * write comes between, saving fails its check instead of overwriting that write.
@@ -56,8 +60,8 @@ const parseEntry = (entry) => ({
  * @returns {Promise<Stored | null>}
  */
 export async function readKey(bucket, key, signal, known) {
-  const [entry] = (await listKeys(bucket, { prefix: key, limit: 1 }, signal)).entries;
-  if (entry?.name !== key) return null;
+  const entry = await findEntry(bucket, key, signal);
+  if (!entry) return null;
   // After a write with a TTL, `known` has only an estimate of the expiry.
   if (entry.version === known?.version) return Object.assign(known, { expiresAt: entry.expiresAt });
   const query = { prefix: toArray(key), limit: 1, values: true, format: "jsonl" };

@@ -3,7 +3,7 @@
 import { h } from "../lib/dom.js";
 import { notice } from "../ui/feedback.js";
 import { code } from "../ui/text.js";
-import { modeInWords } from "./history.js";
+import { modeInWords } from "./mode.js";
 
 /** @import { App, Callable, Callers, Trigger } from "../types.js" */
 

@@ -5,21 +5,18 @@ import { dateTime, size } from "../lib/format.js";
 import { mayDiscard } from "../router.js";
 import { button } from "../ui/controls.js";
 import { ask, inform } from "../ui/dialog.js";
-import { diffView } from "../ui/diff-view.js";
 import { empty, load, notice, toast } from "../ui/feedback.js";
 import { badge } from "../ui/layout.js";
 import { showBlock, showMessage } from "../ui/text.js";
-import { readVersion, scriptPath } from "./store.js";
+import { modeInWords, scriptChanges } from "./mode.js";
+import { readVersion, requireVersion, scriptPath } from "./store.js";
 
 /** @import { Bucket } from "../api.js" */
 /** @import { Failure, Mode, ScriptInfo } from "../types.js" */
 /**
- * @typedef {{bucket: Bucket, name: string, source: string, version: number, isAlwaysOwner: boolean,
+ * @typedef {Mode & {bucket: Bucket, name: string, source: string, version: number, isAlwaysOwner: boolean,
  *   signal: AbortSignal}} Current
  */
-
-/** @param {Mode} mode */
-export const modeInWords = ({ readonly, run_as }) => `runs as ${run_as}${readonly ? ", read-only" : ""}`;
 
 /** @param {Current} current @param {() => Promise<void>} onRollback */
 export function versionsTab(current, onRollback) {
@@ -34,16 +31,18 @@ export function versionsTab(current, onRollback) {
 function versionEntry(current, info, onRollback) {
   const { bucket, name, signal } = current;
   const { version } = info;
-  const mode = modeInWords(current.isAlwaysOwner ? { ...info, run_as: "owner" } : info);
+  /** @template {Mode} T @param {T} script */
+  const effective = (script) => (current.isAlwaysOwner ? { ...script, run_as: "owner" } : script);
   const changes = () =>
     load(h("div", "stack tight"), signal, async () => [
       h("p", "hint", `From the current version ${current.version} to version ${version}:`),
-      diffView(current.source, await readVersion(bucket, info, signal)),
+      scriptChanges(effective(current), effective({ ...info, source: await readVersion(bucket, info, signal) })),
     ]);
   async function rollBack() {
     if (!(await mayDiscard())) return;
-    const effect = h("p", {}, `Calls use it from now on, and later versions stay stored. Mode: ${mode}.`);
+    const effect = h("p", {}, "Calls use it from now on, and later versions stay stored.");
     async function run() {
+      await requireVersion(bucket, name, current.version);
       await bucket.call({ method: "POST", path: scriptPath(bucket, name), query: { rollback: version } });
       toast(`Rolled back to version ${version}`);
       await onRollback();
@@ -54,7 +53,7 @@ function versionEntry(current, info, onRollback) {
     button("Diff", () => inform(`Version ${version}`, changes()), { name: `Diff of version ${version}` }),
     button("Roll back", rollBack, { name: `Roll back to version ${version}` }),
   ];
-  const summary = h("div", "hint", `${size(info.bytes)} · ${mode}`);
+  const summary = h("div", "hint", `${size(info.bytes)} · ${modeInWords(effective(info))}`);
   const label = h("div", "grow", h("b", {}, `Version ${version}`), summary);
   return h("div", "entry", h("div", "row", label, version === current.version ? badge("Current", "good") : actions));
 }

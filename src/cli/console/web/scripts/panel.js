@@ -7,7 +7,6 @@ import { successive } from "../lib/tasks.js";
 import { bucketLink, guard, mayDiscard, navigate, show } from "../router.js";
 import { action, button, checkbox, form, iconButton, input, select, shortcuts, submit, tabs } from "../ui/controls.js";
 import { ask } from "../ui/dialog.js";
-import { diffView } from "../ui/diff-view.js";
 import { Editor } from "../ui/editor.js";
 import { notice, toast } from "../ui/feedback.js";
 import { badge, remark } from "../ui/layout.js";
@@ -15,7 +14,8 @@ import { code, showMessage } from "../ui/text.js";
 import { callersInWords, declarationNotice, declarationsOf } from "./declared.js";
 import { dryRunTab } from "./dry-run.js";
 import { failuresTab, versionsTab } from "./history.js";
-import { isPrivate, readApp, readScript, scriptPath, uploadScript } from "./store.js";
+import { hasSameMode, scriptChanges } from "./mode.js";
+import { isPrivate, readApp, readScript, requireVersion, scriptPath, uploadScript } from "./store.js";
 
 /** @import { Bucket } from "../api.js" */
 /** @import { App, Callers, Mode, ScriptInfo } from "../types.js" */
@@ -30,9 +30,6 @@ const TEMPLATE = {
 };
 
 const PRIVATE_HINT = "Only the app, its jobs and the owner can call it, because app.toml does not list it as callable.";
-
-/** @param {Mode} a @param {Mode} b */
-const hasSameMode = (a, b) => a.readonly === b.readonly && a.run_as === b.run_as;
 
 /** @param {Mode & {version: number}} a @param {Saved} b */
 const isSame = (a, b) => a.version === b.version && hasSameMode(a, b);
@@ -297,7 +294,7 @@ export class ScriptPanel {
     const changed = `Someone else has ${theirs ? "changed" : "deleted"} this script`;
     const agreed = await ask({
       title: this.name ? changed : "This script exists already",
-      body: [h("p", {}, change), diffView(theirs?.source ?? "", script.source)],
+      body: [h("p", {}, change), scriptChanges(theirs, script)],
       verb: theirs ? "Replace" : "Create again",
       danger: true,
     });
@@ -312,7 +309,12 @@ export class ScriptPanel {
       " and all its versions are deleted for good.",
       this.#isPushed && " It was pushed, so the app may stop working.",
     );
-    const run = () => this.#bucket.call({ method: "DELETE", path: scriptPath(this.#bucket, this.name) });
+    // The panel follows changes behind the dialog.
+    const [bucket, name, seen] = [this.#bucket, this.name, this.version];
+    async function run() {
+      await requireVersion(bucket, name, seen);
+      await bucket.call({ method: "DELETE", path: scriptPath(bucket, name) });
+    }
     if (!(await ask({ title: "Delete this script?", body, verb: "Delete", danger: true, run }))) return;
     toast("Script deleted");
     show(bucketLink(this.#bucket.name, "scripts"));

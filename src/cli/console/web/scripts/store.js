@@ -1,6 +1,6 @@
 // Reads and writes scripts.
 
-import { orMissing } from "../errors.js";
+import { orMissing, requireUnchanged } from "../errors.js";
 
 /** @import { Bucket } from "../api.js" */
 /** @import { App, Mode, ScriptInfo } from "../types.js" */
@@ -16,6 +16,10 @@ export const listScripts = async (bucket, signal) =>
 /** @param {Bucket} bucket @param {string} name @param {AbortSignal} [signal] */
 export const findScript = async (bucket, name, signal) =>
   (await listScripts(bucket, signal)).find((script) => script.name === name);
+
+/** Fails unless calls still run this version. @param {Bucket} bucket @param {string} name @param {number} version */
+export const requireVersion = async (bucket, name, version) =>
+  requireUnchanged("script", version, (await findScript(bucket, name))?.version);
 
 /** Null without an app. @param {Bucket} bucket @param {AbortSignal} [signal] */
 export const readApp = async (bucket, signal) =>

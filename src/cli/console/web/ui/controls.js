@@ -143,3 +143,18 @@ export function tabs(label, names, panel, onSelect) {
   });
   return { element, show };
 }
+
+/**
+ * Makes a double click or a held Enter act once. By the second time, another button may be under the pointer or have
+ * the focus. Pages may be turned as fast as the user likes.
+ */
+export function ignoreRepeatedPresses() {
+  /** @param {Event} event */
+  function ignore(event) {
+    if (!(event.target instanceof Element) || !event.target.closest("button:not(.pager *)")) return;
+    event.preventDefault();
+    event.stopPropagation();
+  }
+  addEventListener("click", (event) => event.detail > 1 && ignore(event), { capture: true });
+  addEventListener("keydown", (event) => event.repeat && event.key === "Enter" && ignore(event), { capture: true });
+}
