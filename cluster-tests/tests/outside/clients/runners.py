@@ -57,8 +57,8 @@ class Installation:
         warnings = ("-W", "always::ResourceWarning", "-W", "ignore:This process:DeprecationWarning")
         return self.run(sys.executable, *warnings, *arguments, env=env, quiet=True)
 
-    def serve(self):
-        directory = self.directory
+    def serve(self, folder=""):
+        directory = self.directory / folder
 
         class Files(SimpleHTTPRequestHandler):
             def __init__(self, *args):

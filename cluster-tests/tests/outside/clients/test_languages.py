@@ -25,7 +25,7 @@ def run(clusters, installation):
             start = f"import kvdb; client = kvdb.Client('{leader.url}', key='{KEY}')"
             start += f"; async_bucket = kvdb.AsyncClient('{leader.url}', key='{KEY}').bucket('{name}')"
         else:
-            command = ("node", "--input-type=module", "--eval")
+            command = ("node", "--experimental-websocket", "--input-type=module", "--eval")
             start = f"import {{Client}} from 'kvdb'; const client = new Client({{urls: '{leader.url}', key: '{KEY}'}})"
         bucket = f"{'' if language == 'python' else 'const '}bucket = client.bucket('{name}')"
         return installation.run(*command, f"{start}; {bucket};\n{dedent(source)}").splitlines()
@@ -336,3 +336,50 @@ def test_javascript_waits_for_the_cleanup_of_an_aborted_handler(run):
         console.log("ended");
     """
     assert run("js", source) == ["cleaned", "timeout", "ended"]
+
+
+@pytest.mark.parametrize("idle", ["Infinity", "30 * 86_400_000"])
+def test_a_javascript_stream_with_a_very_long_idle_time_connects_once(idle, run):
+    source = """
+        await client.request({ method: "PUT", path: `/${bucket.name}/scripts/s?readonly`, body: "kvdb.live()" });
+        process.on("warning", ({ name }) => name === "TimeoutOverflowWarning" && console.log(name));
+        const stop = new AbortController();
+        const options = { idle: IDLE, signal: stop.signal };
+        const onState = (state) => stop.signal.aborted || console.log(state);
+        const live = (transport) => bucket.live("s", {}, { ...options, transport, onState });
+        const streams = [bucket.watch(options), live("sse"), live("websocket")];
+        await Promise.all(streams.map((stream) => stream.next()));
+        setTimeout(() => stop.abort(), 300);
+        await Promise.allSettled(streams.map((stream) => stream.next()));
+    """
+    assert run("js", source.replace("IDLE", idle)) == ["connected"] * 2
+
+
+def test_any_number_of_javascript_calls_share_a_signal(run):
+    source = """
+        await client.request({ method: "PUT", path: `/${bucket.name}/scripts/s?readonly`, body: "kvdb.live()" });
+        const { getEventListeners } = await import("node:events");
+        const never = () => new Promise(() => {});
+        const rejecting = { status: 401, headers: { "x-kvdb-applied": "no" } };
+        const fake = (init) => new Client({ urls: "http://127.0.0.1", fetch: async () => new Response("", init) });
+        const drain = async (items) => {
+          for await (const _ of items);
+        };
+        const waits = {
+          request: (signal) => drain(bucket.watch({ signal })),
+          pause: (signal) => fake({ status: 503, headers: { "retry-after": "9" } }).bucket("b").get("k", { signal }),
+          socket: (signal) => drain(bucket.live("s", {}, { signal, transport: "websocket" })),
+          callback: (signal) => drain(fake(rejecting).bucket("b").live("s", {}, { signal, renewKey: never })),
+          lease: (signal) => bucket.lock("l", { signal }, () => new Promise((resolve) => setTimeout(resolve, 600))),
+        };
+        for (const [name, wait] of Object.entries(waits)) {
+          const stop = new AbortController();
+          const ends = Array.from({ length: 12 }, () => wait(stop.signal).catch((error) => error.code));
+          await new Promise((resolve) => setTimeout(resolve, 300));
+          const during = getEventListeners(stop.signal, "abort").length;
+          stop.abort();
+          const aborted = (await Promise.all(ends)).filter((code) => code === "aborted").length;
+          console.log(name, during <= 1, aborted >= 11, getEventListeners(stop.signal, "abort").length);
+        }
+    """
+    assert run("js", source) == [f"{name} true true 0" for name in ("request", "pause", "socket", "callback", "lease")]

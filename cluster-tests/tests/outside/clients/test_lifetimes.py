@@ -43,16 +43,22 @@ def keys(event):
 faulthandler.register(signal.SIGALRM, chain=True)
 signal.alarm(120)
 """
+UVLOOP = "import asyncio, uvloop; asyncio.new_event_loop = asyncio.events.new_event_loop = uvloop.new_event_loop"
 
 
 @pytest.fixture
 def run(single_nodes, certificates, installation):
-    """Returns a function that runs assertions, with clients that use TLS."""
+    """Returns a function that runs assertions, with clients that use TLS. Those for asyncio also run under uvloop."""
     node = single_nodes["https"]
-    with node.client() as http:
-        env = {"URL": node.url, "BUCKET": create_bucket(http), "KEY": KEY, "CA": str(certificates.ca), "ROUNDS": "0"}
-    env["PLAIN_URL"] = single_nodes["http"].url
-    return lambda source: installation.python("-c", START + dedent(source), env=env)
+
+    def run(source):
+        for prelude in ["", UVLOOP] if "async_" in source else [""]:
+            with node.client() as http:
+                env = {"URL": node.url, "BUCKET": create_bucket(http), "KEY": KEY, "CA": str(certificates.ca)}
+            env |= {"PLAIN_URL": single_nodes["http"].url, "ROUNDS": "0"}
+            installation.python("-c", prelude + START + dedent(source), env=env)
+
+    return run
 
 
 def test_a_reader_thread_survives_a_fork_and_ends_with_its_query(run):

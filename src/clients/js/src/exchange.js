@@ -1,6 +1,6 @@
 import { toText } from "./encoding.js";
 import { Failure } from "./errors.js";
-import { shareEventLoop } from "./time.js";
+import { onAbort, shareEventLoop, startTimer } from "./time.js";
 
 /** Maximum bytes of a buffered response, line or watch event. */
 export const BUFFER_MAX = 256 << 20;
@@ -25,7 +25,7 @@ export function checkSize(bytes) {
 export class Exchange {
   #controller = new AbortController();
   #abort = () => this.#controller.abort();
-  #signal;
+  #unsubscribe;
   /** @type {ReadableStreamDefaultReader<Uint8Array> | undefined} */
   #reader;
   #finished = false;
@@ -41,8 +41,7 @@ export class Exchange {
   constructor(url, signal) {
     this.url = url;
     this.origin = new URL(url).origin;
-    this.#signal = signal;
-    signal?.addEventListener("abort", this.#abort);
+    this.#unsubscribe = onAbort(signal, this.#abort);
     OPEN?.add(this);
   }
 
@@ -110,7 +109,7 @@ export class Exchange {
 
   close() {
     OPEN?.delete(this);
-    this.#signal?.removeEventListener("abort", this.#abort);
+    this.#unsubscribe();
     if (!this.#finished) this.#abort();
   }
 
@@ -120,7 +119,7 @@ export class Exchange {
    * @param {number} timeout
    */
   async #wait(start, timeout) {
-    const timer = setTimeout(this.#abort, timeout);
+    const timer = startTimer(this.#abort, timeout);
     try {
       return await start();
     } catch (error) {

@@ -4,7 +4,7 @@
 import { GRACE_MS } from "./call.js";
 import { parseWire, toBytes } from "./encoding.js";
 import { KvdbError } from "./errors.js";
-import { KEEPERS, patience, sleep, stopwatch } from "./time.js";
+import { KEEPERS, onAbort, patience, sleep, stopwatch } from "./time.js";
 import { versionOf } from "./values.js";
 
 /** @typedef {import("./call.js").Call} Call */
@@ -172,7 +172,7 @@ class Keeper {
     /** @type {Promise<unknown> | undefined} */
     let loops;
     let result;
-    this.#signal?.addEventListener("abort", abort);
+    const unsubscribe = onAbort(this.#signal, abort);
     try {
       await subject.acquire();
       this.#checkSignal();
@@ -182,7 +182,7 @@ class Keeper {
       const { name, code } = Object(error);
       throw (name === "AbortError" || code === "aborted") && this.#loss ? this.#loss : error;
     } finally {
-      this.#signal?.removeEventListener("abort", abort);
+      unsubscribe();
       // A lease that has run out counts as lost.
       if (loops) this.#isOver();
       this.#over.abort();

@@ -1,4 +1,5 @@
 import { Failure, KvdbError } from "./errors.js";
+import { onAbort } from "./time.js";
 
 /** @typedef {"connected" | "reconnecting"} LiveState */
 
@@ -70,12 +71,12 @@ export class Recovery {
    */
   #invoke(callback) {
     const { signal } = this.#options;
-    let abort = () => {};
+    let unsubscribe = () => {};
     return new Promise((resolve, reject) => {
-      abort = () => reject(new KvdbError("aborted", "the call was aborted"));
-      signal?.addEventListener("abort", abort);
+      const abort = () => reject(new KvdbError("aborted", "the call was aborted"));
+      unsubscribe = onAbort(signal, abort);
       if (signal?.aborted) abort();
       else Promise.resolve(callback()).then(resolve, reject);
-    }).finally(() => signal?.removeEventListener("abort", abort));
+    }).finally(unsubscribe);
   }
 }

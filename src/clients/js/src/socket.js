@@ -1,5 +1,5 @@
 import { Failure } from "./errors.js";
-import { shareEventLoop } from "./time.js";
+import { onAbort, shareEventLoop, startTimer } from "./time.js";
 
 /** @typedef {{revision?: number, body?: string, end?: string, status?: number}} Message An update, or the end. */
 
@@ -7,7 +7,7 @@ import { shareEventLoop } from "./time.js";
 export class Socket {
   /** @type {WebSocket | undefined} */
   #socket;
-  #signal;
+  #unsubscribe = () => {};
   #origin;
   #abort = () => this.close();
   #wake = () => {};
@@ -27,12 +27,11 @@ export class Socket {
       protocols.push(`kvdb.authorization.${encoded}`);
     }
     this.#origin = new URL(url).origin;
-    this.#signal = signal;
     const handshake = new Promise((resolve) => {
       signal?.throwIfAborted();
       // This throws if the browser forbids the URL, such as `ws:` in an HTTPS page.
       const socket = (this.#socket = new WebSocket(url.replace(/^http/, "ws").replace(/#.*/s, ""), protocols));
-      signal?.addEventListener("abort", this.#abort);
+      this.#unsubscribe = onAbort(signal, this.#abort);
       this.#wake = () => resolve(false);
       socket.onopen = () => resolve(true);
       socket.onclose = socket.onerror = this.#abort;
@@ -47,7 +46,7 @@ export class Socket {
    * @param {number} timeout
    */
   opensWithin(timeout) {
-    const timer = setTimeout(this.#abort, timeout);
+    const timer = startTimer(this.#abort, timeout);
     return this.opened.finally(() => clearTimeout(timer));
   }
 
@@ -69,7 +68,7 @@ export class Socket {
   close() {
     if (this.#closed) return;
     this.#closed = true;
-    this.#signal?.removeEventListener("abort", this.#abort);
+    this.#unsubscribe();
     this.#socket?.close();
     this.#wake();
   }
@@ -88,7 +87,7 @@ export class Socket {
   /** @param {number} idle */
   #activity(idle) {
     return new Promise((resolve, reject) => {
-      const timer = setTimeout(() => reject(new Failure("timeout", `${this.#origin} did not respond in time`)), idle);
+      const timer = startTimer(() => reject(new Failure("timeout", `${this.#origin} did not respond in time`)), idle);
       this.#wake = () => resolve(clearTimeout(timer));
     });
   }

@@ -13,6 +13,42 @@ export function stopwatch() {
   return () => Math.max(performance.now() - monotonic, Date.now() - wall);
 }
 
+/** `setTimeout` turns a longer time into 1 ms. */
+const TIMER_MAX_MS = 2 ** 31 - 1;
+
+/**
+ * Like `setTimeout`, for a time that a caller has chosen, which may be infinite.
+ * @param {() => void} callback
+ * @param {number} time
+ */
+export function startTimer(callback, time) {
+  return setTimeout(callback, Math.min(time, TIMER_MAX_MS));
+}
+
+/** @type {WeakMap<AbortSignal, Set<() => void>>} */
+const ABORT_CALLBACKS = new WeakMap();
+
+/** @this {AbortSignal} */
+function dispatchAbort() {
+  for (const callback of ABORT_CALLBACKS.get(this) ?? []) callback();
+}
+
+/**
+ * Returns a function that ends the subscription. All calls share one listener, because Node warns above ten.
+ * @param {AbortSignal | undefined} signal
+ * @param {() => void} callback
+ * @returns {() => void}
+ */
+export function onAbort(signal, callback) {
+  if (!signal) return () => {};
+  const callbacks = ABORT_CALLBACKS.get(signal) ?? new Set();
+  ABORT_CALLBACKS.set(signal, callbacks.add(callback));
+  signal.addEventListener("abort", dispatchAbort);
+  return () => {
+    if (callbacks.delete(callback) && callbacks.size === 0) signal.removeEventListener("abort", dispatchAbort);
+  };
+}
+
 /**
  * Ends early if the signal aborts.
  * @param {number} time
@@ -22,11 +58,11 @@ export function sleep(time, signal) {
   return new Promise((resolve) => {
     const wake = () => {
       clearTimeout(timer);
-      signal?.removeEventListener("abort", wake);
+      unsubscribe();
       resolve(undefined);
     };
-    const timer = setTimeout(wake, time);
-    signal?.addEventListener("abort", wake);
+    const timer = startTimer(wake, time);
+    const unsubscribe = onAbort(signal, wake);
   });
 }
 

@@ -1,6 +1,7 @@
-"""Reads steps from stdin, performs them in a page, and writes replies to stdout. usage: chromium.py BROWSER URL
+"""Reads steps from stdin, performs them in a page, and writes replies to stdout. usage: chromium.py BROWSER URL [log]
 
 A step's `tab` selects another page of the same profile, and the call `closeTab` closes it.
+With `log`, it only prints the first line that the page logs.
 """
 
 import json
@@ -22,6 +23,12 @@ with sync_playwright() as playwright:
         page = profile.new_page()
         page.goto(sys.argv[2])
         return page
+
+    if sys.argv[3:] == ["log"]:
+        with profile.expect_console_message(lambda message: message.type == "log") as logged:
+            open_tab()
+        print(logged.value.text)
+        sys.exit()
 
     tabs = {0: open_tab()}
     for line in sys.stdin:

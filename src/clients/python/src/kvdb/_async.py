@@ -125,9 +125,8 @@ class AsyncExchange(Exchange[AsyncConnection, T]):
         if undo:
             # The garbage collector may call this outside a loop.
             with suppress(RuntimeError):
-                RELEASES.add(task := asyncio.get_running_loop().create_task(run(undo)))
-                task.add_done_callback(RELEASES.discard)
-                return task
+                asyncio.get_running_loop()
+                return spawn(run(undo))
         return None
 
     async def aclose(self) -> None:
@@ -260,9 +259,7 @@ async def hold(
         if guarding:
             guarding.cancel()
         keeper.stop(renewals is not None)
-        RELEASES.add(release := asyncio.create_task(leave()))
-        release.add_done_callback(RELEASES.discard)
-        await asyncio.shield(release)
+        await finish(leave())
     if keeper.loss:
         raise keeper.loss
 
@@ -319,6 +316,23 @@ async def await_cleanup(task: asyncio.Task[Any]) -> None:
             cancellation = error
     if cancellation:
         raise cancellation
+
+
+def spawn(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    """Starts a task that may outlive its caller."""
+    RELEASES.add(task := asyncio.get_running_loop().create_task(work))
+    task.add_done_callback(RELEASES.discard)
+    return task
+
+
+async def finish(work: Coroutine[Any, Any, None]) -> None:
+    """Delays a cancellation until the work is done, because the event loop may end right after the caller."""
+    task = spawn(work)
+    try:
+        await asyncio.shield(task)
+    except asyncio.CancelledError:
+        await await_cleanup(task)
+        raise
 
 
 class Handle:
@@ -417,8 +431,7 @@ class AsyncQueue(Handle):
 
         async def call_in_time(job: _coordination.Job) -> object:
             # A hung handler may ignore its cancellation, so it gets a task that can be left behind.
-            RELEASES.add(calling := asyncio.create_task(call(job)))
-            calling.add_done_callback(RELEASES.discard)
+            calling = spawn(call(job))
             try:
                 await asyncio.wait([calling], timeout=worker.max_time)
                 return calling.result() if calling.done() else worker.overtime()
@@ -427,20 +440,24 @@ class AsyncQueue(Handle):
                 await await_cleanup(calling)
 
         async def run(keeper: JobKeeper, ahead: list[asyncio.Task[None]]) -> None:
-            failure = None
+            failure: BaseException | None = None
+            has_succeeded = False
             try:
                 async with hold(self._pool, lambda: keeper):
                     if ahead:
                         await asyncio.wait(ahead)
                     check_result(await (call_in_time if worker.max_time else call)(keeper.job))
-            except (Exception, asyncio.CancelledError, SystemExit) as error:
-                failure = Defer() if worker.stopping and isinstance(error, asyncio.CancelledError) else error
-            await complete(self._pool, worker.settle(keeper, failure))
+                    has_succeeded = True
+            except asyncio.CancelledError as error:
+                if not has_succeeded:
+                    failure = Defer() if worker.stopping else error
+            except (Exception, SystemExit) as error:
+                failure = error
+            await finish(complete(self._pool, worker.settle(keeper, failure)))
 
         async def serve() -> None:
             running: dict[asyncio.Task[None], JobKeeper] = {}
-            RELEASES.add(watching := asyncio.create_task(shutdown.watch()))
-            watching.add_done_callback(RELEASES.discard)
+            spawn(shutdown.watch())
             try:
                 while keeper := await complete(self._pool, worker.take()):
                     running[asyncio.create_task(run(keeper, list(running) if keeper.runs_alone else []))] = keeper
@@ -464,6 +481,18 @@ class AsyncQueue(Handle):
                     if not shutdown.done():
                         shutdown.set_result(None)
 
+        async def wind_down() -> None:
+            try:
+                await asyncio.shield(serving)
+            except asyncio.CancelledError:
+                cancel(serving)
+                # AnyIO repeats its cancellation at every `await`. The handlers must still get time to clean up.
+                try:
+                    await await_cleanup(serving)
+                except asyncio.CancelledError:
+                    serving.cancel()
+                await serving
+
         worker = Worker(self._scope, handler, concurrency, ttl, backoff, max_time, stop)
         shutdown = Shutdown()
         with SIGNALS.stopping(worker, stop is None):
@@ -472,7 +501,7 @@ class AsyncQueue(Handle):
                 await asyncio.shield(serving)
             except asyncio.CancelledError:
                 worker.stopping = True
-                await serving
+                await wind_down()
                 raise
 
 

@@ -82,12 +82,11 @@ class Connection(ABC):
 
     def shut_down(self) -> None:
         """Fails the I/O in progress. Closing the descriptor would not wake a reader, and its number could be reused."""
+        # A duplicate, because uvloop's sockets cannot shut down, and an `SSLSocket` would turn off its encryption.
         with suppress(OSError):
-            if isinstance(self.socket, ssl.SSLSocket):
-                # The override would turn off encryption for a concurrent write.
-                socket.socket.shutdown(self.socket, socket.SHUT_RDWR)
-            elif self.socket:
-                self.socket.shutdown(socket.SHUT_RDWR)
+            if self.socket:
+                with socket.socket(fileno=socket.dup(self.socket.fileno())) as duplicate:
+                    duplicate.shutdown(socket.SHUT_RDWR)
 
     def observe(self, event: str, details: dict[str, Any]) -> None:
         """Learns the socket from httpcore's `trace` extension."""
