@@ -135,6 +135,10 @@ class Bucket:
     def scripts(self):
         return {script["name"]: script for script in self.call("GET", "/scripts/").json()}
 
+    def token(self, permissions, **fields):
+        request = {"name": "test", "permissions": permissions, **fields}
+        return self.call("POST", "~/tokens", json=request).json()["access_token"]
+
     def push(self, folder):
         output(kvdb(), "push", self.name, folder, "--url", self.node.url, "--key", self.key, "--yes", "--message", "v1")
 

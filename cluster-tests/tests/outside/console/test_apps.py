@@ -53,7 +53,7 @@ def test_a_blocked_queue_leads_from_the_cluster_to_the_line(page, console, app):
 
 
 def test_a_token_follows_a_job_to_its_request(page, stack, app):
-    token = app.call("POST", "~/tokens", json={"name": "on-call", "permissions": "logs,jobs"}).json()["access_token"]
+    token = app.token("logs,jobs")
     app.http.get(f"/~{app.name}/log?n=1").raise_for_status()
     created = app.call("PUT", "~/jobs/once", json={"script": "work", "attempts": 1})
     request = created.headers["x-kvdb-request-id"]

@@ -108,29 +108,27 @@ def test_tokens_limits_and_key_rotation(page, console, bucket, http):
     assert (policy["max_keys"], policy["max_bytes"]) == (50, 4096)
 
 
-def test_a_token_opens_its_prefix(page, console, bucket):
+def test_another_key_saves_the_edits_of_a_revoked_token(page, console, bucket):
     bucket.set("user:1:name", "mine")
-    scope = {"prefix": "user:1:", "permissions": "read,enumerate"}
+    token = bucket.token("read,enumerate,write", prefix="user:1:")
     console.open(page, bucket.route())
     button(page, "Change key").click()
-    field(page, "Key or token").fill(bucket.call("POST", "/tokens/", json=scope).json()["access_token"])
+    field(page, "Key or token").fill(token)
     confirm(page, "Use key")
-    expect(page.get_by_role("alert")).to_contain_text("user:1:")
-    field(page, "Filter keys by prefix").fill("user:1:")
     row(page, "user:1:name").click()
     expect(field(page, "Value")).to_have_value("mine")
     field(page, "Value").fill("changed")
+    bucket.call("DELETE", f"/tokens/{token.split('.')[0]}")
+    expect(field(page, "Key browser").get_by_role("alert")).to_contain_text("been revoked")
     button(page, "Save").click()
-    expect(page.get_by_role("alert")).to_contain_text("write")
+    expect(page.locator("form").get_by_role("alert")).to_contain_text("been revoked")
     assert bucket.get("user:1:name").text == "mine"
 
-    # Another key saves the same draft.
-    bucket.call("PATCH", "", json={"secret_key": "rotated"})
-    bucket.key = "rotated"
     button(page, "Change key").click()
     field(page, "Key or token").fill(bucket.key)
     confirm(page, "Use key")
     expect(page.get_by_role("alert")).to_have_count(0)
+    expect(page.get_by_role("link", name="Access")).to_be_visible()
     button(page, "Save").click()
     expect_toast(page, "Saved")
     assert bucket.get("user:1:name").text == "changed"

@@ -2,7 +2,7 @@
 
 import re
 
-from harness import Console, add_dead_letter, button, confirm, expect_toast, field, link, poll_now, post
+from harness import add_dead_letter, button, confirm, expect_toast, field, link, poll_now, post
 from playwright.sync_api import expect
 
 PAGE = 20
@@ -101,18 +101,6 @@ def test_names_are_paged_and_one_without_a_url_hides_no_other(page, console, buc
     field(page, "Filter queues by prefix").fill("q03")
     button(page, "Search").click()
     expect(column(page, "Name")).to_have_text(["q03"])
-
-
-def test_a_reading_token_sees_its_dead_letters_but_cannot_redrive(page, stack, bucket):
-    add_dead_letter(bucket, "mail", "bad")
-    token = bucket.call("POST", "/tokens/", json={"prefix": "mail", "permissions": "read,enumerate"}).json()
-    Console(stack, bucket.node.url, f"--key={token['access_token']}").open(page, bucket.route("queues"))
-    expect(page.get_by_role("alert")).to_contain_text("Use another key")
-    field(page, "Filter queues by prefix").fill("mail")
-    button(page, "Search").click()
-    link(page, "mail").click()
-    button(page, "Redrive bad").click()
-    expect(page.get_by_role("alert")).to_contain_text("Use another key")
 
 
 def test_a_lock_shows_its_holder_and_its_line(page, console, bucket):

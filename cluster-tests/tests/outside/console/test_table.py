@@ -204,16 +204,20 @@ def test_builds_are_followed(page, console, bucket):
 
 def test_a_token_queries_an_index_by_name(page, stack, bucket):
     add_users(bucket, 4)
-    add_index(bucket, "by_org", "org", "age")
+    add_index(bucket, "by_org", "org")
     token = bucket.call("POST", "/tokens/", json={"prefix": "user:", "permissions": "read,enumerate"}).json()
-    Console(stack, bucket.node.url, "--key", token["access_token"]).open(page, bucket.route("table") + "?prefix=user:")
+    Console(stack, bucket.node.url, "--key", token["access_token"]).open(page, bucket.route("table"))
     expect(keys(page)).to_have_count(4)
-    expect(field(page, "Indexes")).to_contain_text("Only the secret key")
+    expect(field(page, "Indexes")).to_contain_text("may not list indexes")
     field(page, "Index").fill("by_org")
     field(page, "Index").press("Enter")
     field(page, "Field 1").fill("7")
     button(page, "Show").click()
-    expect(keys(page)).to_have_text(["user:002", "user:000"])
+    for _ in range(2):
+        expect(keys(page)).to_have_text(["user:000", "user:002"])
+        expect(field(page, "Field 1")).to_have_value("7")
+        expect(page.get_by_label("Field 2")).to_have_count(0)
+        page.reload()
 
 
 def test_the_table_passes_axe_and_fits_a_phone(page, console, bucket):

@@ -8,6 +8,7 @@ import { storedToken } from "./token.js";
 
 /** @import { ClientOptions, RequestOptions } from "../../../clients/js/src/index.js" */
 /** @import { Bytes } from "./lib/bytes.js" */
+/** @import { Right, Rights } from "./rights.js" */
 /** @import { Policy, Session } from "./types.js" */
 /** @typedef {RequestOptions & {json?: object, deadline?: number}} Request */
 
@@ -93,11 +94,19 @@ export async function relay(path, init) {
 
 /** A bucket, with the key that opens it. */
 export class Bucket {
+  /** @type {Rights} */
+  rights = { granted: [], prefix: "" };
+
   /** @param {string} name @param {string | undefined} key */
   constructor(name, key) {
     // Rejects a name that is not valid.
     this.name = client({}).bucket(name).name;
     this.key = key;
+  }
+
+  /** True if the key has all these rights. @param {...Right} rights */
+  may(...rights) {
+    return rights.every((right) => this.rights.granted.includes(right));
   }
 
   /** The path of a management endpoint. @param {string} endpoint */

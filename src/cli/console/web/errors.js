@@ -13,6 +13,17 @@ export const KEY_ERRORS = ["unauthorized", "forbidden"];
 /** @param {unknown} error */
 export const needsKey = (error) => KEY_ERRORS.includes(details(error).code ?? "");
 
+/** @type {Record<string, string>} */
+const ESCAPES = { n: "\n", r: "\r", t: "\t" };
+
+/** The bytes of a token's prefix if the error is that a key lies outside it, or else none. @param {unknown} error */
+export function coveredPrefix(error) {
+  const [, escaped = ""] = /covers only keys that begin with `(.*)`/.exec(details(error).message ?? "") ?? [];
+  return escaped.replace(/\\(?:x(..)|(.))/g, (_, digits, letter) =>
+    digits ? String.fromCharCode(parseInt(digits, 16)) : (ESCAPES[letter] ?? letter),
+  );
+}
+
 /** @param {unknown} error */
 export function isDeniedByProxy(error) {
   const { code, status } = details(error);
@@ -47,7 +58,7 @@ export function explain(error) {
   if (code === "unexpected_response") {
     return `Status ${status} did not come from a node. Check the console's \`--url\`, and any proxy.`;
   }
-  if (needsKey(error)) return `${sentence(message)} Use another key.`;
+  if (needsKey(error)) return `${sentence(message)} ${coveredPrefix(error) ? "Use that prefix" : "Use another key"}.`;
   return code ? sentence(message) : message;
 }
 

@@ -73,13 +73,13 @@ export function jobsSection(bucket, signal) {
 
   /** @param {Bytes} id @param {Params} query */
   function onRoute(id, query) {
-    if (id) showJob(bucket, toText(id) ?? "", signal);
+    if (id && bucket.may("jobs")) showJob(bucket, toText(id) ?? "", signal);
     if (!query.state || !Object.hasOwn(STATES, query.state)) return;
     state.value = query.state;
     state.dispatchEvent(new Event("input"));
   }
   const jobs = card("Jobs", [prefix, state], errors, list.element, none, progress, pager.element);
-  const runs = card("Recent runs", null, recentRuns(bucket, signal));
+  const runs = (bucket.may("jobs") || bucket.may("logs")) && card("Recent runs", null, recentRuns(bucket, signal));
   return { element: h("div", "page", h("div", "stack", summary, queues, jobs, runs)), select: onRoute };
 }
 
@@ -97,7 +97,9 @@ const stateBadge = (state) => badge(state, state === "failed" ? "danger" : state
 function jobTable(bucket, perform) {
   return table({
     ID: (/** @type {Job} */ { id, error }) => [
-      h("button", { type: "button", class: "link", onclick: () => show(jobAddress(bucket.name, id)) }, code(id)),
+      bucket.may("jobs")
+        ? h("button", { type: "button", class: "link", onclick: () => show(jobAddress(bucket.name, id)) }, code(id))
+        : code(id),
       id.startsWith(DECLARED_PREFIX) && h("div", "hint", "To remove it, change app.toml and push"),
       error && h("div", "hint problem", linkedError(bucket.name, error, showMessage)),
     ],
@@ -109,6 +111,7 @@ function jobTable(bucket, perform) {
     Next: ({ state, next }) => state === "scheduled" && dateTime(next),
     Attempts: ({ attempted, job }) => `${attempted} of ${job.attempts}`,
     Actions: (seen) => {
+      if (!bucket.may("jobs")) return null;
       const { id, state } = seen;
       const verb = state === "failed" ? "Retry" : "Run now";
       const run = () => runJob(bucket, seen).then(() => toast("The job is due now"));
@@ -194,7 +197,7 @@ function schedulerBar(bucket, { jobs, failed, paused, enabled, disk_full: isFull
       "row",
       status,
       h("span", "grow hint", `· ${count(jobs, "job")}, ${failed} failed`),
-      (jobs > 0 || paused) && toggle,
+      bucket.may("jobs") && (jobs > 0 || paused) && toggle,
     ),
     !enabled && notice("warning", showMessage("No job starts, because the leader runs with `--jobs off`.")),
   ];

@@ -44,7 +44,7 @@ export function requestCard(bucket, { config: { main } }) {
     if (!script) throw new Error("The app has changed. Reload the page.");
     fill(result, dryRunResult(await dryRun(bucket, script, read())));
   });
-  fill(buttons, main && button("Dry run", tryOut, { symbol: "play" }), submit("Send"));
+  fill(buttons, main && bucket.may("deploy") && button("Dry run", tryOut, { symbol: "play" }), submit("Send"));
   const hint = h(
     "p",
     "hint",

@@ -31,7 +31,7 @@ export function appSection(bucket, signal) {
     const byHost = (/** @type {string[]} */ own) =>
       withLiveUrls(signal, ([url]) => each(own, (host) => appLink(hostUrl(host, url))));
     const hosts = hostsCard(bucket, signal, (own) => own.length > 0 && fill(address, byHost(own)));
-    const secrets = secretsCard(bucket, signal);
+    const secrets = bucket.may("deploy") && secretsCard(bucket, signal);
     if (app) {
       const files = filesCard(bucket, app, signal);
       return h(

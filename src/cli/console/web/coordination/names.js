@@ -38,8 +38,9 @@ export const pathOf = (bucket, kind, name) => bucket.route(`${kind}/${percentEnc
 export function namedSection(kind, bucket, signal) {
   const content = h("div", "stack");
   const nextSignal = successive(signal);
-  // The filter outlives the list, because a token may need it after every return from a name's page.
+  // The filter outlives the list, so that it still applies after a visit to a name's page.
   const prefix = input({ type: "search", "aria-label": `Filter ${kind.id} by prefix`, placeholder: "Name prefix" });
+  prefix.value = toText(bucket.rights.prefix) ?? "";
   /** @param {Bytes} item */
   function select(item) {
     const name = toText(item);

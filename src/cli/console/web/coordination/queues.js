@@ -38,6 +38,9 @@ const QUEUES = {
 /** @param {Bucket} bucket @param {AbortSignal} signal */
 export const queuesSection = (bucket, signal) => namedSection(QUEUES, bucket, signal);
 
+/** @param {Bucket} bucket */
+const mayRedrive = (bucket) => bucket.may("write", "delete");
+
 /** @param {Bucket} bucket @param {string} name @param {AbortSignal} signal */
 function queuePage(bucket, name, signal) {
   const [figures, errors, none] = [h("div", "figures"), h("div", "slot"), remark("No dead letters here.")];
@@ -46,7 +49,7 @@ function queuePage(bucket, name, signal) {
   );
   /** The revision of the bucket that the table shows. */
   let shown = 0;
-  const letters = letterTable((change, id) =>
+  const letters = letterTable(bucket, (change, id) =>
     action(errors, errors, () => change({ bucket, name, id, revision: shown }).then(list.reload))(),
   );
   const all = button("Redrive all", () => redriveAll(bucket, name).then((done) => done && list.restart()));
@@ -59,14 +62,14 @@ function queuePage(bucket, name, signal) {
     showCounts(counts);
     letters.update(page.jobs);
     shown = Number(response.headers.get("x-kvdb-revision"));
-    [all.hidden, none.hidden] = [counts.dead === 0, page.jobs.length > 0];
+    [all.hidden, none.hidden] = [counts.dead === 0 || !mayRedrive(bucket), page.jobs.length > 0];
     return page.cursor;
   });
   return [figures, card("Dead letters", all, errors, letters.element, none, list.elements)];
 }
 
-/** @param {(change: (letter: Seen) => Promise<void>, id: string) => void} perform */
-function letterTable(perform) {
+/** @param {Bucket} bucket @param {(change: (letter: Seen) => Promise<void>, id: string) => void} perform */
+function letterTable(bucket, perform) {
   return table({
     ID: (/** @type {DeadLetter} */ letter) =>
       h("button", { type: "button", class: "link", onclick: () => showLetter(letter) }, code(letter.id)),
@@ -74,8 +77,8 @@ function letterTable(perform) {
     Failed: ({ failed_at: time }) => (time === null ? muted("unknown") : dateTime(time)),
     Attempts: ({ attempts }) => attempts ?? muted("unknown"),
     Actions: ({ id }) => [
-      button("Redrive", () => perform(redriveOne, id), { name: `Redrive ${id}` }),
-      button("Delete", () => perform(remove, id), { kind: "danger", name: `Delete ${id}` }),
+      mayRedrive(bucket) && button("Redrive", () => perform(redriveOne, id), { name: `Redrive ${id}` }),
+      bucket.may("delete") && button("Delete", () => perform(remove, id), { kind: "danger", name: `Delete ${id}` }),
     ],
   });
 }

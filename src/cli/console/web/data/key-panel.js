@@ -27,7 +27,6 @@ const EXPIRY_HINT = "Expires takes a lifetime, not a date: 90, 30m or 7d, or 0 f
 export class KeyPanel {
   element = h("div", "column");
   #name = input({ class: "grow mono", "aria-label": "Key", placeholder: "Key, such as user:1:name", required: true });
-  #value = new ValueEditor();
   #type = input({ placeholder: "text/plain" });
   #expiryHint = h("div", { class: "hint", id: uniqueId() }, EXPIRY_HINT);
   #expiry = input({ "aria-describedby": this.#expiryHint.id });
@@ -44,6 +43,7 @@ export class KeyPanel {
   #latest;
   /** Ends with the first read, or with the running action. @type {Promise<unknown>} */
   #settled = Promise.resolve();
+  #value;
   #bucket;
   #key;
   #signal;
@@ -53,11 +53,13 @@ export class KeyPanel {
     this.#bucket = bucket;
     this.#key = key;
     this.#signal = signal;
+    this.#value = new ValueEditor(!bucket.may("write"));
+    this.#type.readOnly = this.#expiry.readOnly = !bucket.may("write");
     guard(signal, () => this.#isDirty());
     this.#drawToolbar();
     const save = this.#action(() => this.#save(this.#base));
     const editor = form("column gutters", save, this.#toolbar, this.#body);
-    shortcuts(editor, { s: () => editor.requestSubmit() });
+    shortcuts(editor, { s: () => bucket.may("write") && editor.requestSubmit() });
     editor.addEventListener("input", () => (this.#unsaved.hidden = !this.#isDirty()));
     this.element.append(editor);
     if (key === null) this.#adopt(null);
@@ -73,7 +75,8 @@ export class KeyPanel {
     const back = iconButton("Back to keys", "chevron", () => navigate(bucketLink(this.#bucket.name)));
     back.classList.add("back");
     const title = key === null ? this.#name : h("h2", { tabindex: key.length > 100 && 0 }, showBytes(key));
-    const remove = key !== null && iconButton("Delete key", "trash", () => this.#delete());
+    const mayDelete = key !== null && this.#bucket.may("delete");
+    const remove = mayDelete && iconButton("Delete key", "trash", () => this.#delete());
     fill(this.#toolbar, back, title, this.#unsaved, remove);
   }
 
@@ -159,8 +162,9 @@ export class KeyPanel {
       "change",
       this.#action(() => this.#upload(picker)),
     );
+    const mayWrite = this.#bucket.may("write");
     const tools = [
-      iconButton("Upload a file as the value", "upload", () => picker.click()),
+      mayWrite && iconButton("Upload a file as the value", "upload", () => picker.click()),
       iconButton("Download the value", "download", () => download(this.#key ?? "value", this.#value.bytes)),
     ];
     const fields = [field("Content type", this.#type), field("Expires", this.#expiry)];
@@ -171,7 +175,7 @@ export class KeyPanel {
       this.#conflict,
       this.#errors,
       this.#value.element,
-      h("div", "toolbar foot row fields", fields, submit("Save"), this.#expiryHint),
+      h("div", "toolbar foot row fields", fields, mayWrite && [submit("Save"), this.#expiryHint]),
     );
   }
 

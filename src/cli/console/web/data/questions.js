@@ -34,7 +34,7 @@ export function confirmOverwrite(theirs, { type, lifetime }, changes) {
 
 /** @param {Bucket} bucket @param {string} lifetime As typed; empty for the default. @param {AbortSignal} signal */
 export async function confirmRecreation(bucket, lifetime, signal) {
-  // Only the owner may read the policy.
+  // Not every credential may read the policy.
   const ttl = lifetime ? parseDuration(lifetime) : (await bucket.policy(signal).catch(() => null))?.default_ttl;
   const expiry =
     ttl === undefined ? "gets the bucket's default expiry" : ttl ? `expires in ${duration(ttl)}` : "never expires";

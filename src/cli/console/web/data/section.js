@@ -65,10 +65,9 @@ class DataSection {
       absence,
       (/** @type {string} */ reason) =>
         (reason === "filter" && empty("file", "No key matches", "Try a shorter prefix.")) ||
-        (reason === "empty" &&
-          empty("file", "No keys yet", "Choose New key, or write one over HTTP. It appears here at once.")),
+        (reason === "empty" && empty("file", "No keys yet", "A key appears here as soon as it is written.")),
     );
-    const create = button("New key", () => this.#create(), { symbol: "plus" });
+    const create = bucket.may("write") && button("New key", () => this.#create(), { symbol: "plus" });
     this.element = h(
       "div",
       "split",
@@ -87,7 +86,9 @@ class DataSection {
       this.#guessDelimiter = false;
       this.#reroot(this.#tree.root);
     });
-    this.#reroot("");
+    const { prefix } = bucket.rights;
+    this.#filter.value = toText(prefix) ?? prefix;
+    this.#reroot(prefix);
   }
 
   /** @param {Bytes} key */
@@ -184,7 +185,8 @@ class DataSection {
     if (!this.#tree.isLoaded) return;
     this.#view.draw(this.#tree, this.#selected);
     if (this.#mustScroll && this.#view.scrollTo(this.#selected)) this.#mustScroll = false;
-    this.#showAbsence(this.#view.element.hidden ? (this.#tree.root ? "filter" : "empty") : "");
+    const isFiltered = this.#tree.root !== this.#bucket.rights.prefix;
+    this.#showAbsence(this.#view.element.hidden ? (isFiltered ? "filter" : "empty") : "");
   }
 
   /** @param {Row} row */

@@ -1,6 +1,7 @@
 // Reads and writes keys. Names go into queries and transactions, because not every key has a URL.
 
-import { fromFields, fromText, toArray } from "../lib/bytes.js";
+import { orMissing } from "../errors.js";
+import { fromArray, fromFields, fromText, percentEncode, toArray } from "../lib/bytes.js";
 
 /** @import { Bucket } from "../api.js" */
 /** @import { Bytes } from "../lib/bytes.js" */
@@ -60,6 +61,7 @@ export const findEntry = async (bucket, key, signal) =>
  * @returns {Promise<Stored | null>}
  */
 export async function readKey(bucket, key, signal, known) {
+  if (!bucket.may("enumerate")) return readByUrl(bucket, key, signal, known);
   const entry = await findEntry(bucket, key, signal);
   if (!entry) return null;
   // After a write with a TTL, `known` has only an estimate of the expiry.
@@ -69,6 +71,29 @@ export async function readKey(bucket, key, signal, known) {
   if (!line) return null;
   const found = parseLine(line);
   return found.key === key ? { ...entry, value: found.value } : null;
+}
+
+/**
+ * Needs no list, but reports the type as it is served, which is `text/plain` for none.
+ * @param {Bucket} bucket
+ * @param {Bytes} key
+ * @param {AbortSignal} signal
+ * @param {Stored | null} [known]
+ * @returns {Promise<Stored | null>}
+ */
+async function readByUrl(bucket, key, signal, known) {
+  // No key has such a name, and its URL could run a script.
+  if (/^(scripts|tokens)\//.test(key)) return null;
+  const request = { path: `/${bucket.name}/${percentEncode(key)}`, signal };
+  const condition = known ? { "if-none-match": `"${known.version}"` } : {};
+  const response = await orMissing(bucket.call({ ...request, headers: condition }));
+  if (!response) return null;
+  const { headers, body } = response;
+  const expiresAt = Number(headers.get("x-kvdb-expires-at"));
+  if (known && response.status === 304) return Object.assign(known, { expiresAt });
+  // A proxy may decorate the tag.
+  const version = Number(/\d+/.exec(headers.get("etag") ?? "")?.[0]);
+  return { value: fromArray(body), size: body.length, version, type: headers.get("content-type") ?? "", expiresAt };
 }
 
 /** Parses a line of a list with values. @param {string} line @returns {{key: Bytes, value: Bytes}} */

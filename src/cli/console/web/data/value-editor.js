@@ -26,6 +26,12 @@ export class ValueEditor {
   #type = "";
   /** @type {{textarea: HTMLTextAreaElement, editable: Editable} | undefined} */
   #editing;
+  #isReadOnly;
+
+  /** @param {boolean} isReadOnly */
+  constructor(isReadOnly) {
+    this.#isReadOnly = isReadOnly;
+  }
 
   /** @param {Bytes} bytes @param {string} type @param {string} [view] By default, the one that suits the value. */
   set(bytes, type, view) {
@@ -68,7 +74,7 @@ export class ValueEditor {
         notice(
           "info",
           message,
-          button("Edit anyway", () => fill(this.element, edit())),
+          button(this.#isReadOnly ? "Show all" : "Edit anyway", () => fill(this.element, edit())),
         ),
       ),
       scrollingText("Start of the value", lines.slice(0, PREVIEW_LINES).join("\n")),
@@ -80,6 +86,7 @@ export class ValueEditor {
     const editor = highlight ? new Editor("Value", "json", editable.shown) : undefined;
     const plain = { ...VERBATIM, "aria-label": "Value", placeholder: "Empty value" };
     const textarea = editor?.textarea ?? h("textarea", plain, editable.shown);
+    textarea.readOnly = this.#isReadOnly;
     this.#editing = { textarea, editable };
     return editor?.element ?? textarea;
   }

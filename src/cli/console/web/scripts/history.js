@@ -51,7 +51,7 @@ function versionEntry(current, info, onRollback) {
   }
   const actions = [
     button("Diff", () => inform(`Version ${version}`, changes()), { name: `Diff of version ${version}` }),
-    button("Roll back", rollBack, { name: `Roll back to version ${version}` }),
+    bucket.may("deploy") && button("Roll back", rollBack, { name: `Roll back to version ${version}` }),
   ];
   const summary = h("div", "hint", `${size(info.bytes)} · ${modeInWords(effective(info))}`);
   const label = h("div", "grow", h("b", {}, `Version ${version}`), summary);

@@ -58,7 +58,6 @@ export class ScriptPanel {
   #changed = h("div", "slot");
   #errors = h("div", "slot");
   #inspector = h("div", { class: "scroll pad", tabindex: 0 });
-  #tabs = tabs("Inspector", ["Dry run", "Versions", "Failures"], this.#inspector, (name) => this.#showTab(name));
   #tab = "";
   #saved = TEMPLATE;
   #text = editableText("");
@@ -66,6 +65,7 @@ export class ScriptPanel {
   #signal;
   #app;
   #onCreated;
+  #tabs;
   #dryRun;
   #nextTabSignal;
 
@@ -83,6 +83,10 @@ export class ScriptPanel {
     this.#app = app;
     this.#onCreated = onCreated;
     this.#nextTabSignal = successive(signal);
+    const mayEdit = bucket.may("deploy");
+    const names = [...(mayEdit ? ["Dry run"] : []), "Versions", ...(bucket.may("logs") ? ["Failures"] : [])];
+    this.#tabs = tabs("Inspector", names, this.#inspector, (name) => this.#showTab(name));
+    this.#editor.textarea.readOnly = this.#runAs.disabled = this.#readonly.box.disabled = !mayEdit;
     const role = this.name && this.name === app?.config.main ? "app" : "script";
     this.#dryRun = dryRunTab(bucket, role, {
       script: () => ({
@@ -97,7 +101,7 @@ export class ScriptPanel {
     const back = iconButton("Back to scripts", "chevron", () => navigate(bucketLink(bucket.name, "scripts")));
     back.classList.add("back");
     const mode = [this.#callers, this.#runAs, this.#runsAsOwner, this.#readonly.element];
-    const toolbar = form("toolbar", save, back, this.#title, mode, submit("Save"));
+    const toolbar = form("toolbar", save, back, this.#title, mode, mayEdit && submit("Save"));
     this.element.append(
       toolbar,
       h(
@@ -107,12 +111,12 @@ export class ScriptPanel {
         h("div", "inspector", this.#tabs.element, this.#inspector),
       ),
     );
-    shortcuts(this.element, { s: () => toolbar.requestSubmit(), Enter: () => this.#runDry() });
+    if (mayEdit) shortcuts(this.element, { s: () => toolbar.requestSubmit(), Enter: () => this.#runDry() });
     this.element.addEventListener("input", () => (this.#unsaved.hidden = !this.#isDirty()));
     guard(signal, () => this.#isDirty());
     this.#adopt(script ?? TEMPLATE);
     this.#setCallers(script);
-    this.#tabs.show("Dry run");
+    this.#tabs.show(names[0]);
   }
 
   get version() {
@@ -187,7 +191,7 @@ export class ScriptPanel {
     this.#saved = saved;
     this.#unsaved.hidden = !this.#isDirty();
     this.#showCallers();
-    const remove = iconButton("Delete script", "trash", () => this.#delete());
+    const remove = this.#bucket.may("deploy") && iconButton("Delete script", "trash", () => this.#delete());
     const labels = [badge(`Version ${saved.version}`), this.#isPushed && badge("Pushed", "accent")];
     fill(this.#title, this.name ? [h("h2", "fit", this.name), labels, remove] : this.#nameInput, this.#unsaved);
     fill(this.#changed);

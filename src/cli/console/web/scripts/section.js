@@ -39,8 +39,9 @@ class ScriptsSection {
     this.#bucket = bucket;
     this.#nextSignal = successive(signal);
     const create = button("New script", () => this.#create(), { symbol: "plus" });
+    const toolbar = bucket.may("deploy") && h("div", "toolbar", create);
     const state = poll(REFRESH_MS, signal, (round) => this.#refresh(round));
-    const list = h("div", "split-list", h("div", "toolbar", create), state, h("div", "scroll", this.#list, this.#none));
+    const list = h("div", "split-list", toolbar, state, h("div", "scroll", this.#list, this.#none));
     this.element = h("div", "split", list, this.#detail);
   }
 
@@ -54,7 +55,7 @@ class ScriptsSection {
     if (name) return this.#open(name, line);
     this.#nextSignal();
     this.element.classList.remove("open");
-    const advice = "Select one, or choose New script. Scripts are written in Lua, and each call is one transaction.";
+    const advice = "Select one in the list. Scripts are written in Lua, and each call is one transaction.";
     fill(this.#detail, empty("code", "No script is open", advice));
   }
 

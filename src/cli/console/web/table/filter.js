@@ -10,9 +10,6 @@ import { elements, toScalar, toTyped } from "./json.js";
 /** @import { Query } from "./store.js" */
 /** @typedef {{controls: Child[], read: () => Query}} Filter */
 
-/** Only the owner can read a definition, so others get as many fields as an index can have. */
-const UNNAMED = Array.from({ length: 8 }, (_, at) => `Field ${at + 1}`);
-
 /** @param {Query} query @returns {Filter} */
 export function prefixFilter({ prefix = "" }) {
   const control = input({ value: toText(prefix) ?? prefix, placeholder: "All keys" });
@@ -44,8 +41,8 @@ function scalarField(label, json, isSearch = false) {
   return { element, control, read };
 }
 
-/** @param {Query} query @param {string[]} [names] The fields of the index. @returns {Filter} */
-export function indexFilter(query, names = UNNAMED) {
+/** @param {Query} query @param {string[]} names The fields of the index. @returns {Filter} */
+export function indexFilter(query, names) {
   const [match, start, end] = [query.match, query.start, query.end].map((bytes) => toText(bytes ?? "") ?? "");
   const given = elements(match);
   const fields = names.map((name, at) => scalarField(name, given[at] ?? "", name.startsWith("words(")));

@@ -14,7 +14,7 @@ import { code, showMessage } from "../ui/text.js";
 const REFRESH_MS = 1500;
 const TONES = /** @type {const} */ ({ building: "accent", staged: "warning", ready: "good", failed: "danger" });
 const NONE = "No indexes yet. Declare one in `app.toml`, or run `kvdb index create`.";
-const NOT_OWNER = "Only the secret key can list indexes. To use one, enter its name above.";
+const NOT_OWNER = "This key may not list indexes. To use one, enter its name above.";
 
 /**
  * @param {Bucket} bucket

@@ -13,7 +13,7 @@ import { showMessage } from "../ui/text.js";
 import { indexFilter, prefixFilter } from "./filter.js";
 import { indexCard } from "./indexes.js";
 import { recordTable } from "./records.js";
-import { countMatches, readPage } from "./store.js";
+import { countFields, countMatches, readPage } from "./store.js";
 
 /** @import { Bucket } from "../api.js" */
 /** @import { Bytes } from "../lib/bytes.js" */
@@ -36,6 +36,8 @@ class TableSection {
   #filter = prefixFilter({});
   /** The fields for which the filter was built. */
   #fields = "";
+  /** Stands in for the definition of an index that is not listed. @type {{index?: Bytes, fields: string[]}} */
+  #unnamed = { fields: [] };
   /** @type {Bytes | undefined} */
   #next;
   /** The query that `#total` belongs to. */
@@ -60,10 +62,12 @@ class TableSection {
   #bucket;
   #nextPageSignal;
   #nextCountSignal;
+  #signal;
 
   /** @param {Bucket} bucket @param {AbortSignal} signal */
   constructor(bucket, signal) {
     this.#bucket = bucket;
+    this.#signal = signal;
     this.#nextPageSignal = successive(signal);
     this.#nextCountSignal = successive(signal);
     const records = card("Records", [this.#total, this.#chooser], this.#form, this.#rows, this.#pager.element);
@@ -73,11 +77,13 @@ class TableSection {
 
   /** @param {Bytes} _item @param {Query} query */
   select(_item, query) {
+    if (!query.index) query = { prefix: this.#bucket.rights.prefix, ...query };
     this.#query = query;
     const selection = this.#link({ ...query, cursor: "" });
     // After its own submission, the form keeps the focus.
     if (!this.#form.hasChildNodes() || selection !== this.#link(this.#filter.read())) this.#drawFilter(query);
     this.#drawChooser();
+    this.#learnFields();
     this.#loadPage();
     if (selection !== this.#counted) this.#count();
     this.#counted = selection;
@@ -85,6 +91,10 @@ class TableSection {
 
   get #index() {
     return this.#ready?.find(({ name }) => name === this.#query.index)?.definition;
+  }
+
+  get #fieldNames() {
+    return this.#index?.fields ?? (this.#unnamed.index === this.#query.index ? this.#unnamed.fields : []);
   }
 
   get #choice() {
@@ -110,11 +120,26 @@ class TableSection {
   /** @param {IndexInfo[] | null} ready */
   #setIndexes(ready) {
     this.#ready = ready;
-    if (this.#fields !== String(this.#index?.fields)) this.#drawFilter(this.#filter.read());
+    this.#adaptFilter();
+    this.#learnFields();
     const choice = this.#choice;
     // A name that is being typed must survive a refresh.
     if (ready || choice instanceof HTMLSelectElement) this.#drawChooser();
     if (this.#index) clearErrors(["index_not_ready", "index_not_found"]);
+  }
+
+  #adaptFilter() {
+    // A filter without fields has not taken the values of the query.
+    if (this.#fields !== String(this.#fieldNames)) this.#drawFilter(this.#fields ? this.#filter.read() : this.#query);
+  }
+
+  async #learnFields() {
+    const { index } = this.#query;
+    if (!index || this.#ready || this.#fieldNames.length > 0) return;
+    const length = await countFields(this.#bucket, index, this.#signal);
+    if (index !== this.#query.index) return;
+    this.#unnamed = { index, fields: Array.from({ length }, (_, at) => `Field ${at + 1}`) };
+    this.#adaptFilter();
   }
 
   #drawChooser() {
@@ -126,8 +151,8 @@ class TableSection {
 
   /** @param {Query} query */
   #drawFilter(query) {
-    this.#fields = String(this.#index?.fields);
-    this.#filter = query.index ? indexFilter(query, this.#index?.fields) : prefixFilter(query);
+    this.#fields = String(this.#fieldNames);
+    this.#filter = query.index ? indexFilter(query, this.#fieldNames) : prefixFilter(query);
     fill(this.#form, ...this.#filter.controls);
   }
 

@@ -1,5 +1,6 @@
 // Reads pages of records, in the order of their keys or of an index.
 
+import { details } from "../errors.js";
 import { cursorAt, listKeys, parseLine } from "../data/store.js";
 import { percentEncode, toArray } from "../lib/bytes.js";
 
@@ -31,6 +32,19 @@ export async function readPage(bucket, query, signal) {
 /** @param {Bucket} bucket @param {Query} query @param {AbortSignal} signal */
 export const countMatches = async (bucket, query, signal) =>
   Number((await callIndex(bucket, query, "count", {}, signal)).text());
+
+/**
+ * The number of an index's fields, for a credential that may not read its definition; 0 if that is unknown. The API
+ * tells it only when it rejects a lookup with too few values.
+ * @param {Bucket} bucket
+ * @param {Bytes} index
+ * @param {AbortSignal} signal
+ */
+export const countFields = (bucket, index, signal) =>
+  callIndex(bucket, { index, match: "[]" }, "record", {}, signal).then(
+    () => 0,
+    (error) => Number(/each of its (\d+) fields/.exec(details(error).message ?? "")?.[1] ?? 0),
+  );
 
 /**
  * @param {Bucket} bucket
