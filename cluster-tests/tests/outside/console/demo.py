@@ -159,6 +159,8 @@ def script_screens(page, go):
     field(page, "Query").fill("cart=1042")
     button(page, "Run").click()
     yield "dry-run", page.get_by_text("Status 201")
+    tab(page, "Call").click()
+    yield "call", page.get_by_text("curl -L")
     tab(page, "Versions").click()
     yield "versions", page.get_by_text("Current", exact=True)
     page.get_by_role("button", name="Diff of version").click()

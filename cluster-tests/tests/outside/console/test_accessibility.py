@@ -96,4 +96,5 @@ def test_the_keyboard_is_enough(page, console, bucket):
     press("Tab")
     expect(tab(page, "Dry run")).to_be_focused()
     press("ArrowRight")
+    press("ArrowRight")
     expect(page.get_by_text("Current", exact=True)).to_be_visible()

@@ -75,7 +75,7 @@ def test_the_role_export_only_reads_scripts(page, open_as, app):
     expect(button(page, f"Diff of version {first}")).to_be_visible()
     assert offered(page, "New script", "Save", "Delete script", f"Roll back to version {first}") == []
     assert not field(page, "Source").is_editable()
-    expect(page.get_by_role("tab")).to_have_text(["Versions"])
+    expect(page.get_by_role("tab")).to_have_text(["Call", "Versions"])
     link(page, "App").click()
     expect(button(page, "Send")).to_be_visible()
     assert offered(page, "Dry run") == []

@@ -1,5 +1,8 @@
 """The script editor, dry runs, versions and logs."""
 
+import os
+import subprocess
+
 from harness import button, confirm, expect_toast, field, set_hidden, tab, type_over
 from playwright.sync_api import expect
 
@@ -145,6 +148,55 @@ def test_a_dry_run_says_which_parts_are_shortened(page, console, bucket):
     expect(field(page, "Output")).to_contain_text("100 KiB of binary data")
     writes = field(page, "Writes").get_by_role("listitem")
     expect(writes).to_contain_text(["over 64 KiB of binary data", "x… over 65,236 more characters"])
+
+
+def test_a_saved_script_is_called_by_the_page_and_by_its_command(page, console, bucket):
+    seen = 'kvdb.var["q[]"] .. "|" .. kvdb.req.headers["x-note"] .. "|" .. kvdb.req.body'
+    bucket.put_script("shop/echo", f'kvdb.set("seen", {seen}) kvdb.incr("calls") kvdb.say("done")')
+    text = "'$(exit 1)` <b> \"!\\"
+    console.open(page, bucket.route("scripts", "shop/echo"))
+    field(page, "Source").fill("error('not saved')")
+    tab(page, "Call").click()
+    url, command = (page.locator(".copyable code").nth(at) for at in (0, 1))
+    expect(url).to_have_text(f"{bucket.node.url}/{bucket.name}/scripts/shop/echo")
+    page.get_by_text("Method, headers and body").click()
+    field(page, "Query").fill(f"q[]={text}")
+    field(page, "Headers").fill(f"X-Note: {text}")
+    field(page, "Body").fill(f"@é\n{text}")
+    expected = f"{text}|{text}|@é\n{text}"
+    button(page, "Call").click()
+    confirm(page, "Call")
+    expect(page.get_by_text("Status 200")).to_be_visible()
+    assert (bucket.get("seen").text, bucket.get("calls").text) == (expected, "1")
+
+    bucket.txn({"delete": "seen"})
+    line = command.text_content()
+    assert bucket.key not in line
+    done = subprocess.run(["sh", "-c", line], env=os.environ | {"KVDB_KEY": bucket.key}, capture_output=True)
+    assert (done.stdout, bucket.get("seen").text, bucket.get("calls").text) == (b"done\n", expected, "2")
+
+    field(page, "Call as").select_option("Anonymous")
+    expect(command).not_to_contain_text("KVDB_KEY")
+    button(page, "Call").click()
+    confirm(page, "Call")
+    expect(page.get_by_role("alert")).to_contain_text("2 writes of this call failed")
+    assert bucket.get("calls").text == "2"
+
+
+def test_a_call_runs_only_the_version_that_is_shown(page, console, bucket):
+    first = bucket.put_script("s", 'kvdb.say("first")', readonly="true")
+    console.open(page, bucket.route("scripts", "s"))
+    tab(page, "Call").click()
+    button(page, "Call").click()
+    expect(page.locator(".inspector pre")).to_have_text("first")
+    set_hidden(page, True)
+    bucket.put_script("s", 'kvdb.set("a", 1)')
+    button(page, "Call").click()
+    expect(page.get_by_role("alert").last).to_contain_text("has changed since you saw it")
+    field(page, "Query").fill(f"rollback={first}")
+    button(page, "Call").click()
+    expect(page.get_by_role("alert").last).to_contain_text("reserves the parameter rollback")
+    assert (bucket.get("a").status_code, bucket.source("s")) == (404, 'kvdb.set("a", 1)')
 
 
 def test_a_script_name_cannot_address_its_bucket(page, console, bucket):

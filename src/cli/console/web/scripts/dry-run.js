@@ -38,12 +38,7 @@ export function dryRunTab(bucket, initialRole, subject) {
   const args = h("textarea", { ...VERBATIM, rows: 2, placeholder: "{}" });
   const request = requestFields(initialRole === "app" ? "GET" : "POST");
   const [targetField, argsField] = [field("Query", target), field("Arguments as JSON", args)];
-  const more = h(
-    "details",
-    {},
-    h("summary", {}, "Method, headers and body"),
-    h("div", "stack", request.method, request.content),
-  );
+  const more = request.folded();
   const result = h(
     "div",
     { class: "stack", "aria-live": "polite" },

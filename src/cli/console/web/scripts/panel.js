@@ -1,4 +1,4 @@
-// One script: its editor and mode, beside dry runs, versions and failures.
+// One script: its editor and mode, beside dry runs, calls, versions and failures.
 
 import { details, explain } from "../errors.js";
 import { fill, h, liveView } from "../lib/dom.js";
@@ -11,6 +11,7 @@ import { Editor } from "../ui/editor.js";
 import { notice, toast } from "../ui/feedback.js";
 import { badge, remark } from "../ui/layout.js";
 import { code, showMessage } from "../ui/text.js";
+import { callTab } from "./call.js";
 import { callersInWords, declarationNotice, declarationsOf } from "./declared.js";
 import { dryRunTab } from "./dry-run.js";
 import { failuresTab, versionsTab } from "./history.js";
@@ -67,6 +68,8 @@ export class ScriptPanel {
   #onCreated;
   #tabs;
   #dryRun;
+  /** Kept, so that its fields and its response outlast a save. @type {HTMLElement | undefined} */
+  #call;
   #nextTabSignal;
 
   /**
@@ -84,7 +87,7 @@ export class ScriptPanel {
     this.#onCreated = onCreated;
     this.#nextTabSignal = successive(signal);
     const mayEdit = bucket.may("deploy");
-    const names = [...(mayEdit ? ["Dry run"] : []), "Versions", ...(bucket.may("logs") ? ["Failures"] : [])];
+    const names = [...(mayEdit ? ["Dry run"] : []), "Call", "Versions", ...(bucket.may("logs") ? ["Failures"] : [])];
     this.#tabs = tabs("Inspector", names, this.#inspector, (name) => this.#showTab(name));
     this.#editor.textarea.readOnly = this.#runAs.disabled = this.#readonly.box.disabled = !mayEdit;
     const role = this.name && this.name === app?.config.main ? "app" : "script";
@@ -223,12 +226,18 @@ export class ScriptPanel {
     const script = { bucket: this.#bucket, name: this.name, ...this.#saved, isAlwaysOwner, signal };
     if (tab === "Dry run") fill(this.#inspector, this.#dryRun.element);
     else if (!this.name) fill(this.#inspector, remark("Save the script first."));
+    else if (tab === "Call") fill(this.#inspector, (this.#call ??= this.#createCallTab()));
     else if (tab === "Failures") fill(this.#inspector, failuresTab(script));
     else
       fill(
         this.#inspector,
         versionsTab(script, () => this.#reload()),
       );
+  }
+
+  #createCallTab() {
+    const mode = () => (this.#isAlwaysOwner ? { run_as: "owner" } : {});
+    return callTab(this.#bucket, () => ({ ...this.#saved, ...mode(), name: this.name }), this.#signal);
   }
 
   #runDry() {

@@ -18,9 +18,12 @@ export function requestFields(initialMethod) {
   const headers = h("textarea", { ...VERBATIM, rows: 2, placeholder: "Name: value" });
   const body = h("textarea", { ...VERBATIM, rows: 3 });
   const content = [field("Headers", headers), field("Body", body, "JSON, unless a Content-Type header says otherwise")];
+  const methodField = field("Method", method);
   return {
-    method: field("Method", method),
+    method: methodField,
     content,
+    folded: () =>
+      h("details", {}, h("summary", {}, "Method, headers and body"), h("div", "stack", methodField, content)),
     /** @param {"script" | "app"} receiver */
     offerMethodsOf(receiver) {
       for (const option of method.options) {
@@ -30,6 +33,9 @@ export function requestFields(initialMethod) {
     },
     /** @returns {Content} */
     read() {
+      if (method.value === "GET" && body.value) {
+        throw new Error("A GET request has no body. Remove it, or choose another method.");
+      }
       const type = body.value ? [["content-type", "application/json"]] : [];
       const lines = headers.value.split("\n").filter((line) => line.trim());
       /** @type {Record<string, string>} */
