@@ -36,6 +36,41 @@ def test_a_new_bucket_is_private_and_its_keys_work(page, console, http):
     assert http.get("/created?policy", headers=bearer(secret)).status_code == 404
 
 
+def test_escape_does_not_close_a_dialog_with_a_secret(page, console):
+    def press_escape():
+        # A browser lets a page veto only the first request to close a dialog.
+        for _ in range(3):
+            page.keyboard.press("Escape")
+        assert page.get_by_role("dialog").is_visible()
+
+    page.goto(console.url)
+    button(page, "New bucket").click()
+    field(page, "Name").fill("escaped")
+    confirm(page, "Create bucket")
+    expect(page.locator("dialog code")).to_have_count(4)
+    press_escape()
+    confirm(page, "Close")
+
+    page.get_by_role("link", name="Access").click()
+    button(page, "New token").click()
+    confirm(page, "Create token")
+    expect(page.locator("dialog code")).to_have_count(1)
+    press_escape()
+    confirm(page, "Close")
+    button(page, "Replace Secret key").click()
+    press_escape()
+
+
+def test_deleting_a_bucket_confirms_its_name_although_it_is_not_strict(page, console, bucket):
+    console.open(page, bucket.route("access"))
+    button(page, "Delete bucket").click()
+    field(page, "Type its name to confirm").fill(bucket.name)
+    with page.expect_request(lambda request: request.method == "DELETE") as deletion:
+        confirm(page, "Delete bucket")
+    assert deletion.value.url.endswith(f"/{bucket.name}/?confirm={bucket.name}")
+    assert bucket.request("GET", "?policy").status_code == 404
+
+
 def test_strict_mode_asks_about_open_writes(page, console, bucket):
     bucket.call("PATCH", "", json={"write_key": ""})
     console.open(page, bucket.route("access"))

@@ -3,7 +3,7 @@
 import re
 import time
 
-from harness import SECRET_KEY, Bucket, Console, button, expect_toast, field, poll_now, start_cluster
+from harness import SECRET_KEY, Bucket, Console, button, expect_toast, field, poll_now, start_cluster, tab
 from playwright.sync_api import expect
 
 RATES = """async (texts) => {
@@ -67,6 +67,38 @@ def test_the_console_outlives_the_leader_that_is_its_only_url(page, stack, tmp_p
     expect(field(page, "Operations")).not_to_contain_text(leader.url)
     console.open(page, bucket.route("app"))
     expect(page.get_by_text("kvdb push bucket-")).to_contain_text(cluster.follower.url)
+
+
+def test_no_node_leads_without_a_quorum(page, stack, tmp_path):
+    cluster = start_cluster(stack, tmp_path)
+    leader = cluster.find_leader()
+    survivor, other = (node for node in cluster.nodes if node is not leader)
+    Console(stack, survivor.url).open(page, "/cluster")
+    expect(figure(page, "Leader")).to_have_text(f"Node {cluster.nodes.index(leader) + 1}")
+    cluster.kill(other)
+    cluster.kill(leader)
+    expect(figure(page, "State")).to_have_text("No quorum")
+    assert figure(page, "Leader").text_content() == "None"
+    assert "leader" not in page.locator("[data-label=Role]").all_text_contents()
+    expect(field(page, "Operations")).not_to_contain_text("transfer")
+
+
+def test_the_errors_of_an_outage_end_with_it(page, stack, tmp_path):
+    cluster = start_cluster(stack, tmp_path, nodes=1)
+    (node,) = cluster.nodes
+    bucket = Bucket(node, stack.enter_context(node.client()))
+    bucket.put_script("s", "print(1)")
+    Console(stack, node.url, "--key", SECRET_KEY).open(page, bucket.route("scripts", "s"))
+    field(page, "Source").fill("print(2)")
+    cluster.kill(node)
+    button(page, "Save").click()
+    tab(page, "Versions").click()
+    for place in (".banner", ".workbench > .column", ".inspector"):
+        expect(page.locator(place).get_by_role("alert")).to_contain_text("No node responds")
+    cluster.restart(node)
+    expect(page.get_by_text("Current", exact=True)).to_be_visible()
+    expect(page.get_by_role("alert")).to_have_count(0)
+    expect(page.get_by_text("Unsaved")).to_be_visible()
 
 
 def test_problems_are_named(page, console, http):

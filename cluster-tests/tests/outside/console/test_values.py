@@ -117,6 +117,24 @@ def test_invalid_json_with_a_json_type_needs_consent(page, console, bucket):
     assert bucket.get("order").text == '{"id": 1}'
 
 
+def test_a_value_from_the_json_tab_is_served_as_json(page, console, bucket):
+    bucket.set("untyped", '{"n":1}')
+    console.open(page, bucket.route())
+    button(page, "New key").click()
+    field(page, "Key").fill("new")
+    tab(page, "JSON").click()
+    field(page, "Value").fill('{"n":1}')
+    expect(field(page, "Content type")).to_have_attribute("placeholder", "application/json")
+    save(page)
+    assert bucket.get("new").headers["content-type"].startswith("application/json")
+
+    open_key(page, "untyped")
+    type_over(field(page, "Value"), "1", "2")
+    expect(field(page, "Content type")).to_have_attribute("placeholder", "text/plain")
+    save(page)
+    assert bucket.get("untyped").headers["content-type"].startswith("text/plain")
+
+
 def test_a_million_lines_are_not_put_into_the_editor_unasked(page, console, bucket):
     bucket.set("lines", "first".ljust(MEBIBYTE, "\n"))
     console.open(page, bucket.route("data", "lines"))

@@ -8,6 +8,9 @@ export const UNKNOWN_OUTCOME =
 /** @param {unknown} error @returns {Details} */
 export const details = (error) => (error instanceof Error ? error : { message: String(error) });
 
+/** These say that the cluster could not be used, and nothing about the request. */
+export const OUTAGE_ERRORS = ["connection", "no_leader", "timeout", "unexpected_response", "unreachable"];
+
 export const KEY_ERRORS = ["unauthorized", "forbidden"];
 
 /** @param {unknown} error */

@@ -5,7 +5,7 @@ import { bucketPage } from "./buckets/page.js";
 import { homePage } from "./buckets/home.js";
 import { clusterPage } from "./cluster/page.js";
 import { monitorCluster } from "./cluster/status.js";
-import { details, explain } from "./errors.js";
+import { OUTAGE_ERRORS, details, explain } from "./errors.js";
 import { fill, h, takeFocus } from "./lib/dom.js";
 import { sleep, successive } from "./lib/tasks.js";
 import { bucketLink, restoreAddress, startRouter } from "./router.js";
@@ -42,8 +42,11 @@ function showShell() {
   const skip = h("button", { type: "button", class: "skip", onclick: () => takeFocus(content) }, "Skip to content");
   fill(document.body, h("div", "shell", side.element, h("main", "column", banner, content, toasts)));
   side.element.prepend(skip);
-  let problem = "";
-  monitorCluster(forever, ({ error }) => {
+  let [problem, state] = ["", ""];
+  monitorCluster(forever, ({ error, health }) => {
+    // Only at a change, because a request may keep failing while the cluster is well.
+    if (!error && health.text !== state) clearErrors(OUTAGE_ERRORS);
+    state = health.text;
     const next = error ? explain(error) : "";
     if (next !== problem || !banner.hasChildNodes()) fill(banner, next && errorNotice(error));
     problem = next;

@@ -6,7 +6,7 @@ import { randomKey } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
 import { bucketLink, show } from "../router.js";
 import { checkbox, copyable, field, input } from "../ui/controls.js";
-import { ask, inform } from "../ui/dialog.js";
+import { ask, inform, shownOnce } from "../ui/dialog.js";
 import { notice } from "../ui/feedback.js";
 import { KEY_NAMES, STRICT_EFFECT } from "./policy.js";
 
@@ -40,7 +40,7 @@ export async function createBucket() {
   // Generated once, so that they also fit a bucket whose creation had an unknown outcome.
   const generated = Object.fromEntries(PRESETS[0].fields.map((key) => [key, randomKey()]));
   const chosen = () => PRESETS[radios.findIndex((radio) => radio.checked)].fields;
-  const keyList = () => chosen().map((key) => copyable(KEY_NAMES[key], generated[key]));
+  const keyList = () => shownOnce(chosen().map((key) => copyable(KEY_NAMES[key], generated[key])));
   const strict = checkbox("Strict");
   const rescue = h("div", "slot stack");
 

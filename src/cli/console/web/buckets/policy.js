@@ -7,7 +7,7 @@ import { h } from "../lib/dom.js";
 import { duration, number, size } from "../lib/format.js";
 import { rebuild, show } from "../router.js";
 import { button, checkbox, field, input } from "../ui/controls.js";
-import { ask } from "../ui/dialog.js";
+import { ask, shownOnce } from "../ui/dialog.js";
 import { load, notice, toast } from "../ui/feedback.js";
 import { badge, card, facts, table } from "../ui/layout.js";
 import { showText } from "../ui/text.js";
@@ -109,7 +109,7 @@ async function setKey(bucket, policy, name, isSet) {
     : "The current key stops working at once.";
   const body = [
     isSet && h("p", {}, effect),
-    field("New key", key, "Copy it now. It cannot be shown again."),
+    shownOnce(field("New key", key, "Copy it now. It cannot be shown again.")),
     isSet && signs && keep.element,
   ];
   async function run() {

@@ -4,7 +4,7 @@ import { h } from "../lib/dom.js";
 import { dateTime, parseDuration } from "../lib/format.js";
 import { successive } from "../lib/tasks.js";
 import { button, checkbox, copyable, field, input } from "../ui/controls.js";
-import { ask, inform } from "../ui/dialog.js";
+import { ask, inform, shownOnce } from "../ui/dialog.js";
 import { load, notice, toast } from "../ui/feedback.js";
 import { card, muted, pagedTable, remark } from "../ui/layout.js";
 import { code } from "../ui/text.js";
@@ -81,7 +81,8 @@ async function create(bucket) {
     token = /** @type {{access_token: string}} */ (response.json()).access_token;
   }
   if (!(await ask({ title: "New token", body, verb: "Create token", run }))) return;
-  await inform("Token created", notice("warning", "Copy it now. It cannot be shown again."), copyable("Token", token));
+  const warning = notice("warning", "Copy it now. It cannot be shown again.");
+  await inform("Token created", warning, shownOnce(copyable("Token", token)));
 }
 
 /** @param {Bucket} bucket @param {string} id */

@@ -8,7 +8,7 @@ import { badge, card, facts, muted, remark, table } from "../ui/layout.js";
 import { code, showMessage } from "../ui/text.js";
 import { charts } from "./charts.js";
 import { failedJobsCard } from "./failed-jobs.js";
-import { isQuarantined, monitorCluster } from "./status.js";
+import { actingLeader, isQuarantined, monitorCluster } from "./status.js";
 import { isTls, liveUrls } from "./urls.js";
 
 /** @import { Backup, ClusterStatus, Member } from "../types.js" */
@@ -63,7 +63,8 @@ export function clusterPage(signal) {
     showState(status ? null : denied ? "denied" : error ? "failed" : "loading");
     alive = status?.members.filter((member) => member.alive).map(({ id }) => id) ?? [];
     if (!status) return;
-    const { leader, term, committed_index: committed } = status;
+    const { term, committed_index: committed } = status;
+    const leader = actingLeader(status);
     fill(identity, `${status.cluster_id} · as node ${status.node_id} sees it`);
     showOverview({
       State: health.text,
@@ -87,7 +88,7 @@ export function clusterPage(signal) {
     const successor = status.members.find(
       ({ id, role, alive }) => id !== leader && role === "voter" && alive && !isQuarantined(status, id),
     )?.id;
-    showCommands({ successor, urls: liveUrls(status) });
+    showCommands({ successor: leader === null ? undefined : successor, urls: liveUrls(status) });
   });
   const head = h("div", "page-head", h("div", "row", h("h1", {}, "Cluster"), identity));
   return { element: h("div", "column", head, h("div", "page", state, dashboard)) };

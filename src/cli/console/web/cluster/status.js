@@ -70,6 +70,12 @@ const STATES = {
 export const isQuarantined = ({ health, node_id }, id = node_id) =>
   health.reasons.some(({ kind, node }) => kind === "quarantined" && node === id);
 
+/** A node remembers the last leader until another is elected. @param {ClusterStatus} status */
+export function actingLeader({ leader, members, health }) {
+  const isAlive = members.some(({ id, alive }) => id === leader && alive);
+  return isAlive && !health.reasons.some(({ kind }) => kind === "no_quorum") ? leader : null;
+}
+
 /** @param {ClusterStatus} status @returns {Health} */
 function healthOf(status) {
   const { health } = status;

@@ -22,12 +22,13 @@ import { ValueEditor } from "./value-editor.js";
 
 /** No request can be larger. */
 const UPLOAD_BYTES_MAX = 8 << 20;
+const JSON_TYPE = "application/json";
 const EXPIRY_HINT = "Expires takes a lifetime, not a date: 90, 30m or 7d, or 0 for never.";
 
 export class KeyPanel {
   element = h("div", "column");
   #name = input({ class: "grow mono", "aria-label": "Key", placeholder: "Key, such as user:1:name", required: true });
-  #type = input({ placeholder: "text/plain" });
+  #type = input();
   #expiryHint = h("div", { class: "hint", id: uniqueId() }, EXPIRY_HINT);
   #expiry = input({ "aria-describedby": this.#expiryHint.id });
   #toolbar = h("div", "toolbar");
@@ -53,7 +54,7 @@ export class KeyPanel {
     this.#bucket = bucket;
     this.#key = key;
     this.#signal = signal;
-    this.#value = new ValueEditor(!bucket.may("write"));
+    this.#value = new ValueEditor(!bucket.may("write"), () => this.#showDefaultType());
     this.#type.readOnly = this.#expiry.readOnly = !bucket.may("write");
     guard(signal, () => this.#isDirty());
     this.#drawToolbar();
@@ -144,6 +145,7 @@ export class KeyPanel {
   /** @param {Stored | null} stored */
   #rebase(stored) {
     this.#base = this.#latest = stored;
+    this.#showDefaultType();
     this.#showExpiry();
     this.#unsaved.hidden = !this.#isDirty();
     fill(this.#summary, stored && `${size(stored.size)} · version ${stored.version}`);
@@ -194,7 +196,17 @@ export class KeyPanel {
   /** The content type of a write. @param {Stored | null} over The stored state that it replaces. */
   #typeOver(over) {
     const typed = this.#type.value;
-    return over && typed === this.#base?.type ? over.type : typed;
+    const chosen = over && typed === this.#base?.type ? over.type : typed;
+    return chosen || (this.#becomesJson(over) && isJson(toText(this.#value.bytes) ?? "") ? JSON_TYPE : "");
+  }
+
+  /** JSON that is already stored without a type is served as before. @param {Stored | null} over */
+  #becomesJson(over) {
+    return this.#value.view === "JSON" && !(over && isJson(toText(over.value) ?? ""));
+  }
+
+  #showDefaultType() {
+    this.#type.placeholder = this.#becomesJson(this.#base) ? JSON_TYPE : "text/plain";
   }
 
   /** @param {Stored | null} over The stored state that this write replaces. */

@@ -27,9 +27,11 @@ export class ValueEditor {
   /** @type {{textarea: HTMLTextAreaElement, editable: Editable} | undefined} */
   #editing;
   #isReadOnly;
+  #onView;
 
-  /** @param {boolean} isReadOnly */
-  constructor(isReadOnly) {
+  /** @param {boolean} isReadOnly @param {() => void} onView Called after a change of the view. */
+  constructor(isReadOnly, onView) {
+    this.#onView = onView;
     this.#isReadOnly = isReadOnly;
   }
 
@@ -56,6 +58,7 @@ export class ValueEditor {
     if (view === "Hex") fill(this.element, hexView(this.#bytes));
     else if (view === "Image") fill(this.element, imageView(this.#bytes, this.#type));
     else fill(this.element, this.#textView(view === "JSON"));
+    this.#onView();
   }
 
   /** @param {boolean} asJson */

@@ -9,7 +9,16 @@ import { action, button, form, submit } from "./controls.js";
 function open(title, ...content) {
   const id = uniqueId();
   const dialog = h("dialog", { "aria-labelledby": id }, h("h2", { id }, title), ...content);
-  dialog.addEventListener("close", () => dialog.remove());
+  const life = new AbortController();
+  const { signal } = life;
+  // Closing would not stop a request, only hide its outcome.
+  const mustStay = () => dialog.querySelector("[aria-busy], [data-once]") !== null;
+  addEventListener("keydown", (event) => event.key === "Escape" && mustStay() && event.preventDefault(), { signal });
+  addEventListener("beforeunload", (event) => mustStay() && event.preventDefault(), { signal });
+  dialog.addEventListener("close", () => {
+    life.abort();
+    dialog.remove();
+  });
   document.body.append(dialog);
   dialog.showModal();
   return dialog;
@@ -17,6 +26,9 @@ function open(title, ...content) {
 
 /** @param {HTMLDialogElement} dialog */
 const closed = (dialog) => new Promise((resolve) => dialog.addEventListener("close", resolve));
+
+/** Marks a secret that cannot be shown again. Only a button closes its dialog. @param {...Child} content */
+export const shownOnce = (...content) => h("div", { class: "stack", "data-once": true }, ...content);
 
 /** Shows something until it is closed or a link is followed. @param {string} title @param {...Child} content */
 export function inform(title, ...content) {
@@ -48,11 +60,9 @@ export async function ask({ title, body, verb, decline = "Cancel", danger, run }
     succeeded = true;
     dialog.close();
   });
-  // Closing would not stop the request, only hide its outcome.
   const cancel = button(decline, () => buttons.ariaBusy || dialog.close());
   buttons.append(cancel, submit(verb, danger ? "primary danger" : "primary"));
   const dialog = open(title, form("stack", confirm, body, errors, buttons));
-  dialog.addEventListener("keydown", (event) => event.key === "Escape" && buttons.ariaBusy && event.preventDefault());
   await closed(dialog);
   return succeeded;
 }
