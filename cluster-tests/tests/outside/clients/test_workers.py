@@ -334,6 +334,45 @@ def test_a_job_that_its_script_refuses_is_retried(each):
     each(check)
 
 
+# A handler's calls, whose errors it catches, and what the dead letter says if the job must fail.
+FINISHES = {
+    "form:refuse": "try later",
+    "body:refuse": "try later",
+    "header:refuse": "try later",
+    "line:refuse": "try later",
+    "other:refuse": "try later",
+    "form:break": "boom",
+    "line:break": "boom",
+    "form:accept form:refuse": "try later",
+    "form:refuse unrelated:accept": "try later",
+    "form:refuse form:accept": None,
+    "form:refuse line:accept": None,
+    "form:refuse settle": None,
+    "form:commit": None,
+    "unrelated:refuse": None,
+}
+
+
+def test_a_job_fails_unless_the_last_script_with_its_receipt_was_applied(each):
+    def check(shop):
+        script = """local verdict = kvdb.var.verdict
+            if verdict == "break" then error("boom") end
+            if verdict == "commit" then kvdb.commit() kvdb.exit(409) end
+            if verdict == "refuse" then kvdb.abort(409, "try later") end"""
+        shop.http.put(f"/{shop.bucket}/scripts/judge", content=script).raise_for_status()
+        for n, calls in enumerate([*FINISHES, "last"]):
+            # The receipt contains the ID, which each way of sending it escapes differently.
+            shop.queue("push", f"try {calls}" if calls in FINISHES else calls, attempts=1, id=f'{n:02} "é')
+        (worker := shop.run(ttl=600)).says("run last")
+        errors = [line for line in worker.stop() if line.startswith("error")]
+        dead = {job["payload"]: job["error"] for job in shop.read("queues/q/dead")["jobs"]}
+        expected = {f"try {calls}": error for calls, error in FINISHES.items() if error}
+        assert dead.keys() == expected.keys() and len(errors) == len(expected)
+        assert all(error in dead[payload] for payload, error in expected.items()), dead
+
+    each(check, only=["node", "sync", "async"])
+
+
 def test_after_an_outage_a_worker_extends_its_job_before_it_takes_another(each):
     def check(shop):
         shop.push("wait")

@@ -4,6 +4,7 @@ import { Failure, KvdbError, rejection } from "./errors.js";
 import { decodeResult, decodeTransaction, encodeOperation, onlyReads } from "./operations.js";
 import { checkLine } from "./options.js";
 import { toFields } from "./params.js";
+import { beginScript, endScript } from "./receipts.js";
 import { shareEventLoop } from "./time.js";
 import { KvdbResponse } from "./values.js";
 
@@ -23,7 +24,7 @@ import { KvdbResponse } from "./values.js";
  * @property {KvdbError} [error] Replaces `value` if the line failed.
  */
 
-/** @typedef {{line: BatchLine, text: string}} Pending */
+/** @typedef {{line: BatchLine, text: string, outcomes: import("./receipts.js").Outcome[]}} Pending */
 
 const LINES_MAX = 1000;
 const CHARACTERS_MAX = 1 << 20;
@@ -52,7 +53,8 @@ export async function* batch(nodes, request, lines) {
   } catch (error) {
     if (!(error instanceof KvdbError)) throw error;
     // Every line that was sent gets a result.
-    for (let left = pending.length; left > 0; left--) {
+    for (const { outcomes } of pending) {
+      endScript(outcomes, error);
       yield { status: error.status, applied: error.applied, error };
       await shareEventLoop();
     }
@@ -92,7 +94,7 @@ async function* chunks(lines) {
         [chunk, size] = [[], 0];
       }
       // A copy, because a generator may reuse its object.
-      chunk.push({ line: { ...line }, text });
+      chunk.push({ line: { ...line }, text, outcomes: "run" in line ? beginScript([text, line.body]) : [] });
       size += text.length;
       await shareEventLoop();
     }
@@ -152,6 +154,8 @@ async function* readResults(call, responses, pending) {
       continue;
     }
     const result = decodeLine(pending[0].line, response, response.applied === "no" ? call.applied : response.applied);
+    const end = result.error ?? result.value;
+    if (end instanceof KvdbError || end instanceof KvdbResponse) endScript(pending[0].outcomes, end);
     pending.shift();
     call.progress();
     yield result;

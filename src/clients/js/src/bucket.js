@@ -10,6 +10,7 @@ import { decodeTransaction, encodeOperation, onlyReads } from "./operations.js";
 import { checkOperations, checkOptions, checkParams } from "./options.js";
 import { pages } from "./pages.js";
 import { readQuery, toFields } from "./params.js";
+import { beginScript, endScript, refusalOf } from "./receipts.js";
 import { decodeTokens, tokenForm, tokenPath } from "./tokens.js";
 import { Entry, decodeItem, decodePair, versionOf } from "./values.js";
 import { watch } from "./watch.js";
@@ -182,11 +183,18 @@ export class Bucket {
     const form = { body: encodeQuery(fields), headers: { ...headers, "content-type": FORM }, query };
     const content = body === undefined ? form : { body, headers, query: { ...fields, ...query } };
     const request = { ...content, method: "POST", idempotencyKey, signal };
-    const response = await this.#call(path, request, { script: true }).complete((response) => response);
-    const { status, applied } = response;
-    if (!check || applied === "yes") return response;
-    const message = response.text().slice(0, 1000) || `status ${status}`;
-    throw new KvdbError("http_error", message, { status, applied, response });
+    const call = this.#call(path, request, { script: true });
+    const outcomes = beginScript([body, ...Object.values(fields), ...Object.values(headers ?? {})]);
+    try {
+      const response = await call.complete((response) => response);
+      endScript(outcomes, response);
+      const refusal = check && refusalOf(response);
+      if (refusal) throw refusal;
+      return response;
+    } catch (error) {
+      if (error instanceof KvdbError) endScript(outcomes, error);
+      throw error;
+    }
   }
 
   /**

@@ -3,6 +3,7 @@ import { Call, GRACE_MS } from "./call.js";
 import { decodeField, errorText, parseJson, parseWire, percentEncode, toBytes, toText } from "./encoding.js";
 import { KvdbError } from "./errors.js";
 import { checkOptions } from "./options.js";
+import { noteSettled } from "./receipts.js";
 import { patience, shareEventLoop, stopwatch } from "./time.js";
 import { work } from "./worker.js";
 
@@ -307,6 +308,7 @@ export class Queue {
   /**
    * Calls a function with each job, extends its lease meanwhile, and outlasts outages. A job is acknowledged when the
    * function returns, and retried later if it throws. After a stop, this resolves once the running jobs have ended.
+   * A job also fails if the function's last script call with its receipt was not applied.
    * @param {[handler: JobHandler] | [options: import("./worker.js").WorkOptions, handler: JobHandler]} rest
    */
   async work(...rest) {
@@ -435,5 +437,6 @@ export class Queue {
     if (action === "extend") query.ttl ??= this.#ttls.get(receipt) ?? JOB_TTL_DEFAULT;
     await this.#call(`/${action}`, { query: { ...query, receipt, error: text }, signal }).complete(() => {});
     this.#rememberTtl(receipt, query.ttl);
+    if (action !== "extend") noteSettled(receipt);
   }
 }

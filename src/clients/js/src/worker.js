@@ -3,6 +3,7 @@ import { GRACE_MS } from "./call.js";
 import { errorText } from "./encoding.js";
 import { KvdbError } from "./errors.js";
 import { checkTtl, holdJob } from "./leases.js";
+import { Outcome, RUNNING } from "./receipts.js";
 import { sleep } from "./time.js";
 
 /** @typedef {import("./coordination.js").Job} Job */
@@ -79,7 +80,8 @@ export async function work(queue, take, options, handler) {
    */
   async function run(delivery, ahead) {
     const { job } = delivery;
-    const overtime = new AbortController();
+    const [overtime, outcome] = [new AbortController(), new Outcome(job.receipt)];
+    RUNNING.add(outcome);
     const held = holdJob(queue, { ttl, signal: overtime.signal }, delivery, async ({ signal }) => {
       await Promise.all(ahead);
       signal.throwIfAborted();
@@ -99,7 +101,7 @@ export async function work(queue, take, options, handler) {
     }
 
     // If this fails, the lease expires.
-    const checked = held.done.then(checkResult);
+    const checked = held.done.finally(() => RUNNING.delete(outcome)).then((result) => checkResult(result, outcome));
     await checked.then(() => send("/ack"), giveBack).catch((error) => report(error, job));
     unsettled.delete(held);
   }
@@ -178,10 +180,12 @@ function stopAll() {
 /**
  * Throws if a handler's result shows that its job is not done.
  * @param {unknown} result
+ * @param {Outcome} outcome
  */
-function checkResult(result) {
+function checkResult(result, { refusal }) {
   if (result instanceof Error) throw result;
   if (Object.prototype.toString.call(result).endsWith("Generator]")) {
     throw new KvdbError("invalid", "the handler is a generator, so it has not run: remove its `yield`");
   }
+  if (refusal) throw refusal;
 }

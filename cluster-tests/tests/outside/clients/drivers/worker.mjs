@@ -7,10 +7,26 @@ const [mode, urls, name, key, gate, json] = process.argv.slice(2);
 const { deadline = 30, ...options } = JSON.parse(json);
 const bucket = new Client({ urls: urls.split(","), key, deadline: deadline * 1000 }).bucket(name);
 const queue = bucket.queue("q");
+const other = new Client({ urls: urls.split(","), key }).bucket(name);
+
+async function finish(job, way, verdict) {
+  const { receipt } = job;
+  if (way === "form") await bucket.run("judge", { verdict, receipt });
+  if (way === "body") await bucket.run("judge", { verdict }, { body: Buffer.from(JSON.stringify({ receipt })) });
+  if (way === "header") await bucket.run("judge", { verdict }, { headers: { "x-job": encodeURIComponent(receipt) } });
+  if (way === "other") await other.run("judge", { verdict, receipt });
+  if (way === "unrelated") await bucket.run("judge", { verdict });
+  if (way === "settle") await queue.ack(job);
+  if (way !== "line") return;
+  for await (const line of bucket.batch([{ run: "judge", params: { verdict, receipt } }, { get: "k" }])) void line;
+}
 
 async function handle(job, { signal } = {}) {
   const text = job.text();
   console.log(`run ${text}`);
+  for (const word of text.startsWith("try ") && job.attempt === 1 ? text.split(" ").slice(1) : []) {
+    await finish(job, ...word.split(":")).catch(() => {});
+  }
   if (text.includes("ack")) await queue.ack(job);
   if (text.includes("pay")) await bucket.run("finish", { receipt: job.receipt, attempt: job.attempt }, { check: true });
   if (text.includes("hang")) await new Promise(() => signal.addEventListener("abort", () => console.log("cancelled")));

@@ -4,6 +4,7 @@ The words of a job's payload say what the handler does. `wait` and `defer` last 
 """
 
 import asyncio
+import inspect
 import json
 import logging
 import os
@@ -12,7 +13,9 @@ import sys
 import threading
 import time
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
+from urllib.parse import quote
 
 import kvdb
 
@@ -25,6 +28,7 @@ urls, stopped = urls.split(","), threading.Event()
 client = (kvdb.AsyncClient if flavor == "async" else kvdb.Client)(urls, key=key, deadline=options.pop("deadline", 30))
 bucket = client.bucket(name)
 queue = bucket.queue("q")
+other = type(client)(urls, key=key).bucket(name)
 
 
 def say(line):
@@ -37,8 +41,27 @@ class Reports(logging.Handler):
         say(f"error {error.code if isinstance(error, kvdb.KvdbError) else 'handler'}")
 
 
+def finishing_calls(job):
+    """For a payload such as `try form:refuse body:accept`: how to send the receipt, and what the script does."""
+    for word in job.text.split()[1:] if job.text.startswith("try ") and job.attempt == 1 else []:
+        way, _, verdict = word.partition(":")
+        params, body = {"verdict": verdict, "receipt": job.receipt}, json.dumps({"receipt": job.receipt})
+        yield {
+            "form": partial(bucket.run, "judge", params),
+            "body": partial(bucket.run, "judge", {"verdict": verdict}, body=body.encode()),
+            "header": partial(bucket.run, "judge", {"verdict": verdict}, headers={"x-job": quote(job.receipt)}),
+            "line": partial(bucket.batch, [kvdb.Run("judge", params), kvdb.Get("k")]),
+            "other": partial(other.run, "judge", params),
+            "unrelated": partial(bucket.run, "judge", {"verdict": verdict}),
+            "settle": partial(queue.ack, job),
+        }[way]
+
+
 def handle(job):
     say(f"run {job.text}")
+    for call in finishing_calls(job):
+        with suppress(kvdb.KvdbError):
+            list(result) if inspect.isgenerator(result := call()) else None
     if "ack" in job.text:
         queue.ack(job)
     if "pay" in job.text:
@@ -61,6 +84,9 @@ def handle(job):
 
 async def handle_async(job):
     say(f"run {job.text}")
+    for call in finishing_calls(job):
+        with suppress(kvdb.KvdbError):
+            await result if inspect.isawaitable(result := call()) else [one async for one in result]
     if "ack" in job.text:
         await queue.ack(job)
     if "pay" in job.text:

@@ -40,6 +40,7 @@ from ._operations import (
     encode,
     only_reads,
 )
+from ._receipts import RUNNING, begin_script, end_script, refusal_of
 from ._values import OMITTED, Entry, Key, KeyTtl, Response, Sentinel, Value
 from ._watch import WatchEvent, run_watch, with_timeout
 
@@ -241,7 +242,22 @@ def run(
         raise KvdbError("invalid", f"with a body, the parameter `{reserved[0]}` is reserved: rename it")
     options = {"query": {**fields, **query}, "headers": headers, "idempotency_key": idempotency_key, "script": True}
     call = scope.call("POST", path, body=to_bytes(body), **options)
-    return call.complete(check_applied if check else lambda response: response)
+    return complete_script(call, check)
+
+
+def complete_script(call: Call, check: bool) -> Flow[Response]:
+    sent, outcomes = call.request, []
+    if RUNNING:
+        outcomes = begin_script(sent.body or b"", encode_query(sent.query).encode(), repr(sent.headers).encode())
+    try:
+        response = yield from call.complete(lambda response: response)
+    except KvdbError as error:
+        end_script(outcomes, error)
+        raise
+    end_script(outcomes, response)
+    if check and (refusal := refusal_of(response)):
+        raise refusal
+    return response
 
 
 def read_query(params: Params, consistency: Consistency | None, min_revision: int | None) -> Query:
@@ -255,13 +271,6 @@ def read_query(params: Params, consistency: Consistency | None, min_revision: in
     if reserved := [one for one in query if one in params]:
         raise KvdbError("invalid", f"with read options, the parameter `{reserved[0]}` is reserved: rename it")
     return query
-
-
-def check_applied(response: Response) -> Response:
-    if response.applied != "yes":
-        message = response.text[:1000] or f"status {response.status}"
-        raise KvdbError("http_error", message, response.status, response.applied, response)
-    return response
 
 
 def batch(scope: Scope, /, lines: Iterable[BatchLine]) -> Stream[BatchResult]:

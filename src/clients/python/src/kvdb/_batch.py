@@ -16,6 +16,7 @@ from ._encoding import decode_field, encode_json, parse_wire, to_bytes
 from ._errors import Failure, KvdbError, rejection
 from ._nodes import Nodes
 from ._operations import BatchResult, Operation, Run, Txn, decode_result, decode_transaction, encode, only_reads
+from ._receipts import Outcome, begin_script, end_script
 from ._values import Applied, Response
 
 LINES_MAX = 1000
@@ -25,7 +26,8 @@ ENDINGS = ("no_leader", "rate_limited", "bucket_not_found")
 HEADERS = {"content-type": "application/jsonl", "x-kvdb-resumable": "true"}
 
 BatchLine = Operation | Txn | Run
-Pending = deque[tuple[BatchLine, bytes]]
+# Each line with its text, and the running jobs whose receipts it has.
+Pending = deque[tuple[BatchLine, bytes, list[Outcome]]]
 
 
 class Progress:
@@ -71,7 +73,8 @@ def run_batch(nodes: Nodes, request: Request, lines: Iterable[BatchLine], progre
                 yield from send_chunk(nodes, request, pending, progress)
     except KvdbError as error:
         # Every line that was sent gets a result.
-        for _ in pending:
+        for _, _, outcomes in pending:
+            end_script(outcomes, error)
             yield Emit(BatchResult(error.status, error.applied, error=error))
         raise progress.ending(error) from error.__cause__
 
@@ -93,7 +96,8 @@ def chunks(lines: Iterable[BatchLine]) -> Iterator[Pending | None]:
                 yield chunk
                 chunk, size = deque(), 0
             # A copy, because a generator may reuse its list.
-            chunk.append((replace(line, operations=list(line.operations)) if isinstance(line, Txn) else line, text))
+            copy = replace(line, operations=list(line.operations)) if isinstance(line, Txn) else line
+            chunk.append((copy, text, begin_script(text, to_bytes(line.body or b"")) if isinstance(line, Run) else []))
             size += len(text)
             yield None
     except Exception as cause:
@@ -108,13 +112,13 @@ def chunks(lines: Iterable[BatchLine]) -> Iterator[Pending | None]:
 def send_chunk(nodes: Nodes, request: Request, pending: Pending, progress: Progress) -> Stream[BatchResult]:
     """After a failure, resends from the first line without a result. Lines that already ran are replayed."""
     request = replace(request, headers=HEADERS, idempotency_key=False, line_keys="generated")
-    if any(line.idempotency_key is not None for line, _ in pending):
+    if any(line.idempotency_key is not None for line, _, _ in pending):
         request.line_keys = "supplied"
     call = Call(nodes, request)
     while pending:
         progress.check_process()
         try:
-            request.body = b"".join(text for _, text in pending)
+            request.body = b"".join(text for _, text, _ in pending)
             yield from call.open()
             yield from read_results(call, pending, progress)
         except Failure as failure:
@@ -135,7 +139,9 @@ def read_results(call: Call, pending: Pending, progress: Progress) -> Stream[Bat
             raise failure
         applied = call.applied if response["applied"] == "no" else response["applied"]
         result = decode_line(pending[0][0], response, applied)
-        pending.popleft()
+        _, _, outcomes = pending.popleft()
+        if isinstance(ending := result.error or result.value, Response | KvdbError):
+            end_script(outcomes, ending)
         call.progress()
         progress.record(result)
         yield Emit(result)

@@ -16,6 +16,7 @@ from ._call import GRACE, Call, Request, Stopwatch
 from ._effects import Emit, Flow, Stream, T, Undo
 from ._encoding import decode_field, parse_wire, percent_encode, to_bytes, to_seconds, to_text
 from ._errors import KvdbError
+from ._receipts import note_settled
 from ._values import Response, Ttl, Value
 
 # A number is in seconds.
@@ -387,6 +388,8 @@ def defer(scope: Scope, /, job: Job | str, *, delay: Duration = 0) -> Flow[None]
 def settle(scope: Scope, path: str, job: Job | str, **query: Any) -> Flow[None]:
     yield from scope.call("POST", path, query={"receipt": receipt_of(job), **query}).complete(lambda _: None)
     remember_ttl(scope, receipt_of(job), query.get("ttl"))
+    if path != "/extend":
+        note_settled(receipt_of(job))
 
 
 def receipt_of(job: Job | str) -> str:

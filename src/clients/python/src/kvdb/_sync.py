@@ -302,6 +302,7 @@ class Queue(Handle):
         A job is acknowledged when the handler returns. An exception goes to the logger `kvdb`, and the job is retried
         after about `backoff` seconds, which double with each attempt. The worker finishes its jobs and returns when
         the client is closed or the event `stop` is set. Without `stop`, SIGINT and SIGTERM have that effect.
+        The job also fails if the handler's last script call with its receipt was not applied.
         A handler raises `Defer` to run its job later without using an attempt.
         After `max_time`, the job fails and frees its slot. Its thread cannot be interrupted, so it runs on.
         """

@@ -18,6 +18,7 @@ from ._effects import Flow
 from ._errors import KvdbError
 from ._leases import Keeper, check_ttl
 from ._nodes import DAY
+from ._receipts import RUNNING, Outcome
 from ._values import Response, Ttl
 
 BACKOFF_DEFAULT, DELAY_MAX = 5, 3600
@@ -62,6 +63,7 @@ class JobKeeper(Keeper):
         # A job that may have killed a worker runs alone, so that another crash affects no other job.
         self.job, self._since, self.runs_alone = delivery
         self.is_settled = False
+        self.outcome = Outcome(self.job.receipt)
 
     def acquire(self) -> Flow[None]:
         yield from ()
@@ -127,6 +129,7 @@ class Worker:
         if not delivery:
             return None
         self._unsettled.add(keeper := JobKeeper(self._queue, self._ttl, delivery))
+        RUNNING.add(keeper.outcome)
         return keeper
 
     def _has_overdue_lease(self) -> bool:
@@ -135,7 +138,8 @@ class Worker:
 
     def settle(self, keeper: JobKeeper, failure: BaseException | None) -> Flow[None]:
         """Acknowledges a job, or returns it after a failure. If that fails too, its lease expires."""
-        job = keeper.job
+        RUNNING.discard(keeper.outcome)
+        job, failure = keeper.job, keeper.outcome.refusal if failure is None else failure
         subject = f"attempt {job.attempt} of job {job.id} in {self._queue.request('POST', '').path}"
         if failure is not None and not isinstance(failure, Defer):
             LOG.error("%s failed", subject, exc_info=failure)
