@@ -74,11 +74,17 @@ def chromium():
 
 @contextmanager
 def checked_page(browser, **options):
-    """A page that must cause no uncaught error and no violation of the Content Security Policy."""
+    """A page that must cause no uncaught error, keep its Content Security Policy, and send no unknown parameter."""
     problems = []
+
+    def check_ignored(response):
+        if names := response.headers.get("x-kvdb-ignored"):
+            problems.append(f"{response.request.method} {response.url} ignores {names}")
+
     with browser.new_context(viewport=DESKTOP, **options) as context:
         context.set_default_timeout(DEADLINE * 1000)
         context.on("weberror", lambda error: problems.append(error.error.stack))
+        context.on("response", check_ignored)
         context.add_init_script("""addEventListener("securitypolicyviolation", (event) => {
             throw new Error(`CSP: ${event.violatedDirective} at ${event.sourceFile}:${event.lineNumber}`);
         })""")

@@ -3,8 +3,9 @@
 import re
 import time
 
-from harness import SECRET_KEY, Bucket, Console, button, expect_toast, field, poll_now, start_cluster, tab
+from harness import SECRET_KEY, Bucket, Console, button, confirm, expect_toast, field, poll_now, start_cluster, tab
 from playwright.sync_api import expect
+from servers import Certificates, start_nginx
 
 RATES = """async (texts) => {
     const { parseCounters, ratesBetween } = await import("/src/cli/console/web/cluster/metrics.js");
@@ -67,6 +68,25 @@ def test_the_console_outlives_the_leader_that_is_its_only_url(page, stack, tmp_p
     expect(field(page, "Operations")).not_to_contain_text(leader.url)
     console.open(page, bucket.route("app"))
     expect(page.get_by_text("kvdb push bucket-")).to_contain_text(cluster.follower.url)
+
+
+def test_a_token_works_through_the_tls_proxy_of_the_manual(page, stack, tmp_path):
+    cluster = start_cluster(stack, tmp_path, "--script-routing", "forward")
+    certificates = Certificates(tmp_path / "certificates")
+    proxy = start_nginx(stack, tmp_path / "nginx", [node.address for node in cluster.nodes], certificates, http2=True)
+    bucket = Bucket(cluster.follower, stack.enter_context(cluster.follower.client()))
+    bucket.put_script("count", 'kvdb.incr("n")')
+    token = bucket.token("read,enumerate,write,export")
+    Console(stack, proxy.url, "--ca", certificates.ca, f"--key={token}").open(page, bucket.route("scripts", "count"))
+    expect(page.get_by_text("curl -L")).to_contain_text(f"{proxy.url}/{bucket.name}/scripts/count")
+    expect(button(page, "Save")).to_be_hidden()
+    button(page, "Call").click()
+    confirm(page, "Call")
+    expect(page.get_by_text("Status 200")).to_be_visible()
+    page.goto(page.url.replace("scripts/count", "data/n"))
+    expect(field(page, "Value")).to_have_value("1")
+    bucket.set("n", "7")
+    expect(field(page, "Value")).to_have_value("7")
 
 
 def test_no_node_leads_without_a_quorum(page, stack, tmp_path):

@@ -30,7 +30,7 @@ export class KeyPanel {
   #name = input({ class: "grow mono", "aria-label": "Key", placeholder: "Key, such as user:1:name", required: true });
   #type = input();
   #expiryHint = h("div", { class: "hint", id: uniqueId() }, EXPIRY_HINT);
-  #expiry = input({ "aria-describedby": this.#expiryHint.id });
+  #expiry = input();
   #toolbar = h("div", "toolbar");
   #summary = h("span", "grow hint summary");
   #unsaved = h("span", { hidden: true }, badge("Unsaved", "warning"));
@@ -55,7 +55,8 @@ export class KeyPanel {
     this.#key = key;
     this.#signal = signal;
     this.#value = new ValueEditor(!bucket.may("write"), () => this.#showDefaultType());
-    this.#type.readOnly = this.#expiry.readOnly = !bucket.may("write");
+    if (bucket.may("write")) this.#expiry.setAttribute("aria-describedby", this.#expiryHint.id);
+    else this.#type.readOnly = this.#expiry.readOnly = true;
     guard(signal, () => this.#isDirty());
     this.#drawToolbar();
     const save = this.#action(() => this.#save(this.#base));
