@@ -7,7 +7,7 @@
 name: kvdb
 
 x-node: &node
-  image: kvdb:${KVDB_VERSION:-0.9.0}
+  image: kvdb:${KVDB_VERSION:-0.10.0}
   restart: unless-stopped
   # Time to hand over leadership and to answer open requests.
   stop_grace_period: 60s

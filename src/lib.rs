@@ -6,6 +6,3 @@
 pub mod bench;
 
 pub mod cli;
-
-mod released_paths;
-pub use released_paths::*;

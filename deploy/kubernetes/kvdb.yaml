@@ -75,7 +75,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: kvdb}
       containers:
         - name: kvdb
-          image: kvdb:0.9.0
+          image: kvdb:0.10.0
           args:
             - start
             # A pod that has lost its volume comes back with a new number, in the place of the old one.

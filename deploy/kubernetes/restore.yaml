@@ -31,7 +31,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: restore
-          image: kvdb:0.9.0
+          image: kvdb:0.10.0
           args:
             - restore
             - --from=s3://BUCKET/PREFIX

@@ -34,12 +34,7 @@ impl Keys {
     }
 
     fn parse(bytes: &[u8]) -> std::result::Result<Self, String> {
-        // Keys are ASCII: this drops byte order marks, and the zeros of UTF-16.
-        let text: String = bytes
-            .iter()
-            .filter(|byte| (1..128).contains(*byte))
-            .map(|byte| char::from(*byte))
-            .collect();
+        let text = kvdb_core::text::decode(bytes).ok_or(kvdb_core::text::NOT_TEXT)?;
         let lines = text
             .split(['\n', '\r'])
             .map(str::trim)

@@ -1,7 +1,7 @@
 //! A bucket as lines of JSON that lose nothing, for people and programs.
 //!
 //! ```text
-//! {"export":1,"bucket":"shop","revision":812,"time":1797973200000}
+//! {"export":7,"bucket":"shop","revision":812,"time":1797973200000}
 //! {"policy":{"default_ttl":0,"max_keys":0,"max_bytes":0,"keys":["secret_key"]}}
 //! {"script":"hello","source":"…","readonly":false,"run_as":"caller"}
 //! {"key":"apples","value":"3","expires_at":1797976800000}
@@ -9,9 +9,8 @@
 //! {"end":{"lines":4,"digest":"…"}}
 //! ```
 //!
-//! Format 2 adds an app: `{"app":{…}}` before the scripts, `{"file":PATH,"value_base64":…}` after them, and
-//! `{"job":{…}}` after the keys. Format 3 adds `{"indexes":{…}}` and `{"migration":{…}}` after those. Format 4 adds
-//! the settings of cluster version 5. Format 5 is that of a strict bucket, which older releases must not import as an ordinary one.
+//! An app has `{"app":{…}}` before the scripts, and `{"file":PATH,"value_base64":…}` after them. `{"job":{…}}` follows the keys,
+//! and `{"indexes":{…}}` and `{"migration":{…}}` come last. Earlier formats have a subset of these lines and fields.
 //!
 //! A value is a text or base64, never a number: tools would write `1.10` as `1.1`. The versions of a script come oldest
 //! first. The last line has the number of those before it and their digest, so a file that was cut shows.
@@ -38,7 +37,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::parts::ROWS_BYTES;
 
-/// The newest format. A bucket is exported in the oldest format that holds it, so that older releases can import it.
+/// The format that is written. All earlier ones are imported.
 pub const EXPORT_FORMAT: u32 = 7;
 
 /// One line. Each has only the fields of its kind.
@@ -131,7 +130,7 @@ pub struct PolicyLine {
     /// The names of the secrets that it had.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub secrets: Vec<String>,
-    /// Scripts that are rolled back. This is the only line in which 0.2 ignores unknown fields.
+    /// Scripts that are rolled back.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub rolled_back: BTreeMap<String, Rollback>,
 }
@@ -176,13 +175,12 @@ impl Digest {
 }
 
 /// Hands over the lines of a bucket, many at a time, until `send` returns false. Keys that have expired are left out; of
-/// the others, the time of expiry is moved by `later` milliseconds. An export for an old command omits index rules on which no entry depends.
+/// the others, the time of expiry is moved by `later` milliseconds.
 pub fn export(
     view: &SharedView,
     bucket: BucketId,
     now: u64,
     later: u64,
-    for_old_command: bool,
     send: &mut dyn FnMut(Bytes) -> bool,
 ) -> Result<()> {
     let (mut text, mut digest, mut goes_on) = (Vec::new(), Digest::default(), true);
@@ -209,9 +207,9 @@ pub fn export(
     let mut app = push::describe(&mut txn)?.map(Box::new);
     let (mut last, policy) = (index_lines(&mut txn)?, txn.policy()?);
     let catalog = txn.catalog()?.unwrap_or_default();
-    let format = choose_format(&policy, &catalog, app.as_deref_mut(), &mut last, for_old_command);
+    name_rules(&catalog, app.as_deref_mut(), &mut last);
     let head = Line {
-        export: Some(format),
+        export: Some(EXPORT_FORMAT),
         bucket: Some(meta.name.into()),
         revision: Some(meta.revision),
         time: Some(now),
@@ -252,47 +250,15 @@ pub fn default_rules(format: u32) -> Rules {
     if format >= 4 { Rules::Second } else { Rules::First }
 }
 
-/// Returns the oldest format that can hold the bucket, and names the rules of each index that has others than its default.
-fn choose_format(
-    policy: &Policy,
-    catalog: &Catalog,
-    app: Option<&mut AppInfo>,
-    index_lines: &mut [Line],
-    for_old_command: bool,
-) -> u32 {
-    let oldest =
-        format_of(app.as_deref(), index_lines).max(if policy.strict.is_some() { 5 } else { 1 });
+/// Names the rules of each index that has others than the format's default.
+fn name_rules(catalog: &Catalog, app: Option<&mut AppInfo>, index_lines: &mut [Line]) {
     let declared = app.into_iter().flat_map(|app| &mut app.config.indexes);
-    let indexes =
-        declared.chain(index_lines.iter_mut().flat_map(|line| &mut line.indexes).flatten());
-    let indexes: Vec<_> = indexes
-        .filter(|(_, index)| !(for_old_command && index.ignores_rules()))
-        .map(|(name, index)| (catalog.rules_of(name), index))
-        .collect();
-    // The command of 0.4 saves no export of format 4, so it gets one only if somebody has asked for a newer feature.
-    let has_rules = indexes.iter().any(|(rules, index)| {
-        index.rules.is_some()
-            || index.needs_second_rules()
-            || (*rules != Some(Rules::First) && !for_old_command)
-    });
-    let format = if has_rules { oldest.max(4) } else { oldest };
-    for (rules, index) in
-        indexes.into_iter().filter(|(rules, _)| *rules != Some(default_rules(format)))
-    {
-        index.rules = rules;
-    }
-    format
-}
-
-fn format_of(app: Option<&AppInfo>, index_lines: &[Line]) -> u32 {
-    match app {
-        Some(app) if app.config.callable.values().any(|own| own.tokens.is_some()) => 7,
-        Some(app) if !app.config.triggers.is_empty() => 6,
-        Some(app) if !app.config.cache.is_empty() => 4,
-        _ if !index_lines.is_empty() => 3,
-        Some(app) if !app.config.indexes.is_empty() => 3,
-        Some(_) => 2,
-        None => 1,
+    let others = index_lines.iter_mut().flat_map(|line| &mut line.indexes).flatten();
+    for (name, index) in declared.chain(others) {
+        let rules = catalog.rules_of(name);
+        if rules != Some(default_rules(EXPORT_FORMAT)) {
+            index.rules = rules;
+        }
     }
 }
 

@@ -320,5 +320,5 @@ pub fn export_restored(
         ))
     };
     let id = store::bucket_id(&*view, bucket)?.ok_or_else(missing)?;
-    export(&view, id, time, now.saturating_sub(time), false, send)
+    export(&view, id, time, now.saturating_sub(time), send)
 }

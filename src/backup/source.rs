@@ -83,7 +83,7 @@ impl LogReader {
     async fn open_from(source: &impl Source, from: u64, to: Position) -> Result<Option<Self>> {
         let Some(mut parts) = source.copy_log(from).await? else { return Ok(None) };
         let pending = read(&mut parts).await?;
-        // A node of 0.2 names no predecessor if it has no entries to send.
+        // The first entry of a log has no predecessor.
         let term = pending.before.map_or(to.term, |before| before.term);
         let mut reader =
             LogReader { parts, at: Position { index: from - 1, term, tip: 0 }, pending };

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use kvdb_core::error::Error;
 use kvdb_core::mutant;
+use kvdb_core::text::{self, NOT_TEXT};
 use kvdb_http::start::{Server, runtime};
 use kvdb_node::config::{Config, LogFormat, Options, OwnId};
 use kvdb_node::node::{Environment, Force, Node};
@@ -70,8 +71,10 @@ pub(super) fn run(start: Start) -> Result<ExitCode, CliError> {
 }
 
 fn read(path: &std::path::Path) -> Result<Options, CliError> {
-    let text = std::fs::read_to_string(path)
+    let file = std::fs::read(path)
         .map_err(|error| CliError::Usage(format!("cannot read {}: {error}", path.display())))?;
+    let text = text::decode(&file)
+        .ok_or_else(|| CliError::Usage(format!("{}: {NOT_TEXT}", path.display())))?;
     Options::parse(&text).map_err(|error| CliError::Usage(format!("{}: {error}", path.display())))
 }
 

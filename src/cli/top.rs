@@ -76,9 +76,7 @@ impl Top {
             tokio::time::sleep(Duration::from_secs(self.interval)).await;
             let after = sample().await?;
             if before.1.partial || after.1.partial {
-                note(
-                    "a node did not respond or runs an older release, so its load is missing; `kvdb status` shows which",
-                );
+                note("a node did not respond , so its load is missing; `kvdb status` shows which");
             }
             self.print(&increase(&before.1, &after.1), (after.0 - before.0).as_secs_f64())?;
             if !self.follow {

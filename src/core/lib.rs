@@ -5,7 +5,7 @@
 
 #[cfg(any(test, feature = "testing"))]
 pub use kvdb_rows::testing;
-pub use kvdb_rows::{IN_UNIT_TESTS, encoding, error, failpoint, mutant, progress, version};
+pub use kvdb_rows::{IN_UNIT_TESTS, encoding, error, failpoint, mutant, progress, text, version};
 
 pub mod kv;
 

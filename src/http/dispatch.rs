@@ -44,7 +44,6 @@ pub(super) async fn dispatch(
     if endpoint.may_write() {
         server.check_ignored(head, &ignored)?;
     }
-    endpoint.check_cluster_version(server).await?;
     if server.node.group().is_cut_off()
         && endpoint.selected_by.iter().any(|own| own.name == WATCH.name)
     {
@@ -63,7 +62,7 @@ pub(super) async fn dispatch(
                 return Err(Error::NoLeader("the leader was lost".to_owned()).into());
             }
             Ok(mut response) => {
-                // The leader has listed them for a forwarded request, unless it is older.
+                // The leader has listed them  for a forwarded request.
                 if !ignored.is_empty()
                     && (!response.headers().contains_key(paths::IGNORED)
                         || server.node.group().leads())
@@ -149,7 +148,7 @@ async fn attempt(
         }
         (Leader::Other(_), Runs::Batch) => batch::relay::relay(server, head, body).boxed().await,
         (Leader::Other(_), _) => {
-            let body = endpoint.body_for_leader(server, head, body).await?;
+            let body = body.read().boxed().await?;
             forward(server, head, body).boxed().await
         }
     }

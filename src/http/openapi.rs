@@ -155,8 +155,10 @@ fn operation(endpoint: &Endpoint) -> Value {
         Needs::Nothing => ("nothing", json!([])),
         Needs::Admin => ("the admin key", json!([{ "bearer": [] }, { "basic": [] }])),
         Needs::Creator => ("the admin key, under `--create-buckets admin`", any),
-        Needs::OwnerOrAdmin if endpoint.needs_apps => ("the secret key or the admin key", any),
-        Needs::OwnerOrAdmin => ("the secret key; the admin key can only replace `secret_key`", any),
+        Needs::OwnerOrAdmin if endpoint.id == "changePolicy" => {
+            ("the secret key; the admin key can only replace `secret_key`", any)
+        }
+        Needs::OwnerOrAdmin => ("the secret key or the admin key", any),
         Needs::Bucket(permissions) => (permissions, any),
     };
     let roles = Role::alternatives(endpoint.roles, endpoint.roles)

@@ -53,18 +53,6 @@ const SECONDS: [f64; 14] = [
     0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0,
 ];
 
-/// The counters of version 0.1, which lacked `_total`.
-const OLD_COUNTERS: [&str; 8] = [
-    "kvdb_http_accept_errors",
-    "kvdb_http_forwards",
-    "kvdb_http_redirects",
-    "kvdb_http_requests",
-    "kvdb_raft_log_entries",
-    "kvdb_raft_log_syncs",
-    "kvdb_raft_peer_bytes",
-    "kvdb_raft_peer_messages",
-];
-
 static HANDLE: OnceLock<PrometheusHandle> = OnceLock::new();
 
 /// The end of each port's certificate, in seconds since 1970.
@@ -95,7 +83,7 @@ pub fn install() -> Result<()> {
 
 /// The recorded metrics as text; empty if [`install`] was not called.
 pub fn render() -> String {
-    HANDLE.get().map(|handle| with_old_names(handle.render())).unwrap_or_default()
+    HANDLE.get().map(PrometheusHandle::render).unwrap_or_default()
 }
 
 /// Returns true once [`install`] was called.
@@ -108,29 +96,6 @@ pub fn render_once(record: impl FnOnce()) -> String {
     let recorder = PrometheusBuilder::new().build_recorder();
     metrics::with_local_recorder(&recorder, record);
     recorder.handle().render()
-}
-
-/// Repeats the counters of version 0.1 under their names there. There they have no type: Prometheus' rules allow no
-/// counter of such a name.
-fn with_old_names(mut text: String) -> String {
-    let mut repeated = String::new();
-    let mut counter = None;
-    for line in text.lines() {
-        let begins =
-            line.strip_prefix("# TYPE ").and_then(|line| line.strip_suffix("_total counter"));
-        if let Some(name) = begins.filter(|name| OLD_COUNTERS.contains(name)) {
-            counter = Some(name);
-            repeated +=
-                &format!("# HELP {name} The older name of {name}_total.\n# TYPE {name} untyped\n");
-        } else if let Some(name) = counter {
-            match line.strip_prefix(name).and_then(|line| line.strip_prefix("_total")) {
-                Some(labels_and_value) => repeated += &format!("{name}{labels_and_value}\n"),
-                None => counter = None,
-            }
-        }
-    }
-    text += &repeated;
-    text
 }
 
 /// Merges samples into histograms every [`UPKEEP_EVERY`], until the future is dropped.
@@ -197,27 +162,4 @@ pub fn observe_certificate(port: &'static str, ends: u64) {
 #[expect(clippy::cast_precision_loss, reason = "Prometheus has floats; exact below 2^53")]
 pub fn float(number: u64) -> f64 {
     number as f64
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_counter_of_the_first_version_keeps_its_old_name_without_a_type() {
-        let counter = |name: &str| {
-            format!(
-                "# HELP {name} Help.\n# TYPE {name} counter\n{name}{{b=\"c\"}} 1\n{name}{{b=\"d\"}} 2\n\n"
-            )
-        };
-        let text = [
-            counter("kvdb_http_requests_total"),
-            counter("kvdb_new_total"),
-            "# HELP ab Help.\n# TYPE ab gauge\nab 3\n\n".to_owned(),
-        ];
-        let old = "# HELP kvdb_http_requests The older name of kvdb_http_requests_total.\n\
-            # TYPE kvdb_http_requests untyped\n\
-            kvdb_http_requests{b=\"c\"} 1\nkvdb_http_requests{b=\"d\"} 2\n";
-        assert_eq!(with_old_names(text.concat()), text.concat() + old);
-    }
 }

@@ -120,7 +120,7 @@ pub fn decode_first<'b, T: DeserializeOwned>(
     Ok((first, body.get(read..).unwrap_or_default()))
 }
 
-/// Encodes a value with fields that a later layout has added. Without those, it keeps the layout that every release reads.
+/// Encodes a value with fields that a later layout has added. Without those, it keeps the shorter layout.
 pub fn encode_extended<T: Serialize, E: Serialize>(
     layout: u8,
     value: &T,

@@ -32,7 +32,7 @@ impl Classify<ErrorCode> for Error {
             Error::IdempotencyFull { .. } => ErrorCode::IdempotencyFull,
             Error::Script { .. } | Error::App { is_limit: false, .. } => ErrorCode::ScriptError,
             Error::ScriptLimit { .. } | Error::App { is_limit: true, .. } => ErrorCode::ScriptLimit,
-            // The clients of every release retry this code.
+            // Clients retry this code.
             Error::Overloaded(_) | Error::Paused(_) | Error::NotInMemory => ErrorCode::Overloaded,
             Error::Moved(_) => ErrorCode::BucketMoved,
             Error::RateLimited { .. } => ErrorCode::RateLimited,
@@ -58,7 +58,7 @@ fn of_missing(what: Missing) -> ErrorCode {
         Missing::Script => ErrorCode::ScriptNotFound,
         Missing::ScriptVersion => ErrorCode::ScriptVersionNotFound,
         Missing::Token => ErrorCode::TokenNotFound,
-        // Released that way. A new kind of resource gets a code of its own.
+        // These share one code. A new kind of resource gets a code of its own.
         Missing::Path
         | Missing::App
         | Missing::File

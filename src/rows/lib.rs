@@ -7,6 +7,7 @@ pub mod error;
 mod error_codes;
 pub mod mutant;
 pub mod progress;
+pub mod text;
 
 pub mod encoding;
 pub mod failpoint;

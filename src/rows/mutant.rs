@@ -198,13 +198,13 @@ mutants! {
     QueueDeferUsesAttempt = "queue-defer-uses-attempt",
     /// Every failure of a script uses an attempt, as in 0.6. This and the next two are found by the table of failures.
     QueueCountsAllFailures = "queue-counts-all-failures",
-    /// A failing job never pauses, as in 0.7.
+    /// A failing job never pauses.
     QueueNeverPauses = "queue-never-pauses",
-    /// Every interrupted job runs alone, as in 0.7.
+    /// Every interrupted job runs alone.
     QueueAlwaysAlone = "queue-always-alone",
     /// A job that a push has replaced still runs, as in 0.8. Found by the test of the queue's guarantees.
     QueueKeepsReplaced = "queue-keeps-replaced",
-    /// A failing job keeps its ID, as in 0.7. That test must accept this, because it is only another rule.
+    /// A failing job keeps its ID. That test must accept this, because it is only another rule.
     QueueNeverReplaces = "queue-never-replaces",
     /// A job that has left its queue is still counted.
     QueueCountKeepsJob = "queue-count-keeps-job",
@@ -278,7 +278,7 @@ pub const fn announce() {}
 #[cfg(feature = "mutants")]
 pub fn announce() {
     if let Some((mutant, _)) = chosen() {
-        tracing::warn!(target: "kvdb::mutant", mutant, "THIS NODE HAS A PLANTED BUG: it loses data, or lies about it");
+        tracing::warn!(mutant, "THIS NODE HAS A PLANTED BUG: it loses data, or lies about it");
     }
 }
 

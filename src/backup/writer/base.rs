@@ -184,7 +184,7 @@ impl<S: Source> Round<'_, S> {
             if now >= log_due {
                 // A failure, as during an election, must not cost the base. The copy after the base reports it if it lasts.
                 if let Err(error) = self.copy_log(timeline, timeline.last, u64::MAX).await {
-                    tracing::warn!(target: "kvdb::backup::writer::base", %error, "the log was not copied; the base continues");
+                    tracing::warn!(%error, "the log was not copied; the base continues");
                 }
                 // Under a rate limit the log could take all of it, so the base gets as much time.
                 let share = self.writer.bytes_per_second.map(|_| now.elapsed());

@@ -17,7 +17,5 @@ mod tests;
 
 pub use client::{HttpClient, RequestGenerator};
 pub use connection::Connection;
-/// The name that releases have exported.
-pub use message::Response as Answer;
 pub use message::{Request, Response};
 pub use stream::{LineClient, LineGenerator};

@@ -142,7 +142,7 @@ pub(super) fn lint_config(folder: &Folder) -> Vec<Problem> {
     patterns.chain(unused).map(|message| in_config(folder, &message)).collect()
 }
 
-/// Finds schedules that run, but not as they seem to. They stop no push, because 0.3 accepted them.
+/// Finds schedules that run, but not as they seem to. They stop no push: the schedule is valid.
 pub(super) fn lint_schedules(folder: &Folder) -> Vec<Problem> {
     let jobs =
         folder.config.jobs.iter().filter_map(|(name, job)| {

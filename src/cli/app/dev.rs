@@ -300,7 +300,7 @@ fn read_secrets(dir: &Path) -> Result<BTreeMap<String, String>> {
         read => read.map_err(|error| about(path, error))?,
     };
     let mut secrets = BTreeMap::new();
-    let whole = text(path, &content)?.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+    let whole = text(path, &content)?.replace("\r\n", "\n");
     let mut rest = whole.trim_start();
     while !rest.is_empty() {
         if rest.starts_with('#') {

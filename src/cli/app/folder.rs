@@ -1,5 +1,6 @@
 //! Reads the folder of an app: `app.toml`, `scripts/` and `public/`.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::io::ErrorKind;
@@ -11,6 +12,7 @@ use kvdb_core::kv::app::lists::check_lists;
 use kvdb_core::kv::jobs::Json;
 use kvdb_core::kv::limits::{FILE_BYTES_MAX, FILES_BYTES_MAX, FILES_MAX, SCRIPT_SOURCE_BYTES_MAX};
 use kvdb_core::kv::{AppConfig, FilePath, ScriptName};
+use kvdb_core::text::{self, NOT_TEXT};
 use sha2::{Digest, Sha256};
 use walkdir::{DirEntry, WalkDir};
 
@@ -65,11 +67,8 @@ pub(super) fn shown(path: &Path) -> String {
 }
 
 /// Decodes a text file.
-pub(super) fn text<'c>(path: &Path, content: &'c [u8]) -> Result<&'c str, CliError> {
-    match std::str::from_utf8(content) {
-        Ok(text) if !text.contains('\0') => Ok(text),
-        _ => Err(about(path, "the file is not UTF-8: save it with that encoding")),
-    }
+pub(super) fn text<'c>(path: &Path, content: &'c [u8]) -> Result<Cow<'c, str>, CliError> {
+    text::decode(content).ok_or_else(|| about(path, NOT_TEXT))
 }
 
 impl Folder {
@@ -130,7 +129,10 @@ impl Folder {
             };
             let name = ScriptName::parse(name).map_err(|error| about(&path, error))?.to_string();
             let local = read_local(dir, path, SCRIPT_SOURCE_BYTES_MAX)?;
-            text(&local.path, &local.content)?;
+            // The bytes are uploaded, and line numbers and hashes refer to them.
+            if std::str::from_utf8(&local.content).is_err() || local.content.contains(&0) {
+                return Err(about(&local.path, NOT_TEXT));
+            }
             insert(&mut scripts, name, local)?;
         }
         Ok(scripts)
@@ -199,7 +201,7 @@ fn read_config(dir: &Path) -> Result<Option<(AppConfig, String)>, CliError> {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         Err(error) => Err(about(path, error)),
         Ok(content) => {
-            let text = text(path, &content)?.trim_start_matches('\u{feff}');
+            let text = &*text(path, &content)?;
             // The typed parser reports a wrong syntax.
             let warnings = check_lists(&toml::from_str(text).unwrap_or_default());
             for warning in warnings.map_err(|error| about(path, error))? {

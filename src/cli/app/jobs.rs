@@ -9,14 +9,13 @@ use kvdb_core::api::jobs::{
 use kvdb_core::api::logs::one_line;
 use kvdb_core::api::time::show;
 use kvdb_core::kv::jobs::{DECLARED_PREFIX, JobId};
+use kvdb_core::text::without_bom;
 
 use super::job_diagnosis::{note_job, note_queues};
 use super::logs::Logs;
 use crate::cli::client::{Client, ClientError, JobQuery, ListFormat};
 use crate::cli::terminal::error::CliError;
-use crate::cli::terminal::io::{
-    StatusLine, confirm, count, note, print_json, read, report, without_bom,
-};
+use crate::cli::terminal::io::{StatusLine, confirm, count, note, print_json, read, report};
 use crate::cli::terminal::table::{print_record, print_rows};
 
 /// Requests that `cancel` has in flight, so that they share commits.
@@ -368,8 +367,6 @@ pub(crate) async fn note_standstill(client: &Client, bucket: &str) {
 pub(crate) async fn note_orphans(client: &Client, bucket: &str, script: &str) {
     let jobs = match list(client, bucket, JobQuery::default()).await {
         Ok(jobs) => jobs,
-        // The releases before 0.3 have no jobs.
-        Err(CliError::Client(ClientError::Refused { status: 404, .. })) => return,
         Err(failure) => {
             return note(&format!(
                 "warning: could not check whether jobs need this script: {failure}"

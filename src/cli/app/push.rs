@@ -178,7 +178,7 @@ impl Push {
 
     /// The ready indexes that were created outside of the app. Scripts may use them too.
     async fn other_indexes(&self, client: &Client, folder: &Folder) -> Result<Vec<IndexInfo>> {
-        // An app without indexes needs no request, which an older node would reject.
+        // An app without indexes needs no request.
         if folder.config.indexes.is_empty() && check::lint_indexes(folder, Vec::new()).is_empty() {
             return Ok(Vec::new());
         }

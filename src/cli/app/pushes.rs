@@ -23,7 +23,7 @@ impl Pushes {
     pub(crate) async fn run(self, client: &Client) -> Result<(), CliError> {
         let pushes = client.pushes(&self.bucket).await?;
         if pushes.is_empty() {
-            note("no pushes are recorded; the history omits any made before cluster version 4");
+            note("no pushes are recorded");
         }
         if self.json {
             return pushes.iter().try_for_each(print_json);

@@ -103,7 +103,7 @@ async fn list(place: &str, key_file: &KeyFile) -> Result<()> {
         for timeline in read_timelines(&store, &cluster).await? {
             rows.extend(timeline.bases.iter().map(|base| {
                 let until = timeline.reach(base).time;
-                // 0.2 gave the base of an empty cluster no time.
+                // The base of an empty cluster may have no time.
                 let from = if base.manifest.time == 0 {
                     until.min(base.written_at)
                 } else {

@@ -10,6 +10,7 @@ use kvdb_core::api::time::moment;
 use kvdb_core::kv::index::Rules;
 use kvdb_core::kv::limits::TTL_SECONDS_MAX;
 use kvdb_core::kv::migration::{MigrationState, Start};
+use kvdb_core::text::without_bom;
 use serde::Serialize;
 use tokio::sync::mpsc;
 
@@ -19,7 +20,7 @@ use crate::cli::client::retry;
 use crate::cli::client::{Client, ScriptMode};
 use crate::cli::index::builds;
 use crate::cli::terminal::error::CliError;
-use crate::cli::terminal::io::{StatusLine, note, print, without_bom};
+use crate::cli::terminal::io::{StatusLine, note, print};
 
 type Result<T> = std::result::Result<T, CliError>;
 
@@ -41,12 +42,7 @@ pub(crate) async fn export(client: &Client, bucket: &str, is_quarantined: bool) 
             "warning: this node has not applied the end of its log, so the export may lack the last writes",
         );
     }
-    let no_export = || {
-        CliError::Other(
-            "the response is no export: check --url, and upgrade the node if it runs 0.1"
-                .to_owned(),
-        )
-    };
+    let no_export = || CliError::Other("the response is no export: check --url".to_owned());
     let (mut pending, mut digest, mut is_complete) = (Vec::new(), Digest::default(), false);
     while let Some(piece) = response.next().await? {
         let end = memchr::memrchr(b'\n', &piece).map_or(0, |last| pending.len() + last + 1);
@@ -99,7 +95,7 @@ impl<'l> Set<'l> {
             value: line.value.as_deref(),
             value_base64: line.value_base64.as_deref(),
             content_type: line.content_type.as_deref(),
-            // Version 0.2 stored later times than a node accepts now.
+            // An export may have later times than a node accepts.
             expires_at: line.expires_at.unwrap_or_default().min(latest),
         }
     }

@@ -183,18 +183,7 @@ impl<'i> Import<'i> {
         if retry(async || own.bucket(self.bucket).await).await?.revision >= source {
             return Ok(());
         }
-        match retry(async || own.raise_revision(self.bucket, source).await)
-            .await
-            .map_err(CliError::from)
-        {
-            Err(CliError::Client(error @ ClientError::Refused { status: 400 | 404 | 409, .. })) => {
-                note(&format!(
-                    "warning: the copy's versions and lock tokens start below its source's: {error}"
-                ));
-                Ok(())
-            }
-            raised => raised,
-        }
+        Ok(retry(async || own.raise_revision(self.bucket, source).await).await?)
     }
 
     fn final_key<'k>(&'k self, attempt: &'k Attempt) -> &'k str {

@@ -1,8 +1,8 @@
 //! The calls for named tokens and key rotation.
 
 use http::Method;
+use kvdb_client::Result;
 use kvdb_client::internal::transport::Request;
-use kvdb_client::{ClientError, Result};
 use kvdb_core::api::access::{KeyRotation, NewNamedToken, Rotated};
 use kvdb_core::api::{TokenInfo, TokenMinted, paths};
 
@@ -20,7 +20,7 @@ impl Client {
             None => self.admin(Method::POST, paths::CLUSTER_TOKENS),
         };
         let created = self.transport.read_json::<TokenMinted>(request.json(new)?).await;
-        Ok(created.map_err(name_older_version)?.access_token)
+        Ok(created?.access_token)
     }
 
     /// Lists the valid tokens of a bucket, or else of the cluster. Also returns false if the uses at some node are missing.
@@ -33,7 +33,7 @@ impl Client {
             None => {
                 let path = format!("{}?format=json", paths::CLUSTER_TOKENS);
                 let listed = self.transport.call(self.admin(Method::GET, &path)).await;
-                listed.map_err(name_older_version)?
+                listed?
             }
         };
         let tokens = serde_json::from_slice(&response.body)
@@ -56,11 +56,6 @@ impl Client {
     pub async fn rotate_key(&self, bucket: &str, rotation: &KeyRotation) -> Result<Rotated> {
         let request =
             self.request(Method::POST, &paths::in_bucket(bucket, "rotate")).json(rotation)?;
-        self.transport.read_json(request).await.map_err(name_older_version)
+        self.transport.read_json(request).await
     }
-}
-
-/// Says that a route needs a newer node, if this one does not know it.
-pub(super) fn name_older_version(error: ClientError) -> ClientError {
-    error.if_unknown_route("this node or the leader runs a release before 0.4: upgrade all nodes")
 }

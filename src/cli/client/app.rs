@@ -3,13 +3,14 @@
 use bytes::Bytes;
 use http::header::{IF_MATCH, IF_NONE_MATCH};
 use http::{HeaderMap, Method};
+use kvdb_client::Result;
 use kvdb_client::internal::transport::{Request, Response, text};
-use kvdb_client::{ClientError, Result};
+use kvdb_core::api::ErrorCode;
 use kvdb_core::api::app::{AppInfo, AppPush, BindHost, DryRunRequest, HostInfo, PastPush, Pushed};
 use kvdb_core::api::logs::LogEntry;
 use kvdb_core::api::paths;
 
-use super::{Client, access};
+use super::Client;
 
 /// Selects log entries.
 #[derive(Clone, Debug, Default)]
@@ -47,13 +48,7 @@ impl Client {
         ] {
             path.extend(value.iter().map(|value| format!("&{}", paths::pair(name, value))));
         }
-        let response = self.transport.call(self.request(Method::GET, &path)).await.map_err(
-            if query.job_runs { access::name_older_version } else { name_older_version },
-        )?;
-        if response.headers.contains_key(paths::IGNORED) {
-            let why = "this node runs a release before 0.4, which cannot filter by level or text";
-            return Err(ClientError::Invalid(why.to_owned()));
-        }
+        let response = self.transport.call(self.request(Method::GET, &path)).await?;
         let entries = serde_json::from_slice(&response.body)
             .map_err(|error| self.transport.malformed(error))?;
         query.cursor = text(&response.headers, paths::CURSOR).map(str::to_owned);
@@ -63,7 +58,7 @@ impl Client {
     /// Runs a source with a request, and keeps nothing. Returns a [`DryRun`](kvdb_core::api::DryRun) in JSON.
     pub async fn try_request(&self, bucket: &str, tried: &DryRunRequest) -> Result<Bytes> {
         let request = self.request(Method::POST, &paths::dry_run(bucket)).json(tried)?;
-        Ok(self.transport.call(request).await.map_err(name_older_version)?.body)
+        Ok(self.transport.call(request).await?.body)
     }
 
     /// Sends any request once, as a browser would, and returns any response. Of a watch, it reads the opening.
@@ -90,8 +85,12 @@ impl Client {
     /// Describes a bucket's app; `None` if nothing was pushed.
     pub async fn app(&self, bucket: &str) -> Result<Option<AppInfo>> {
         let app = self.transport.read_json(self.request(Method::GET, &paths::app(bucket))).await;
-        match app.map_err(name_older_version) {
-            Err(ClientError::Refused { code, .. }) if code == "path_not_found" => Ok(None),
+        match app {
+            Err(error)
+                if error.code() == Some(ErrorCode::PathNotFound) && !error.is_unknown_route() =>
+            {
+                Ok(None)
+            }
             app => app.map(Some),
         }
     }
@@ -103,14 +102,14 @@ impl Client {
             Some(version) => request.header(IF_MATCH, &format!("\"{version}\""))?,
             None => request.header(IF_NONE_MATCH, "*")?,
         };
-        let pushed: Pushed = self.transport.read_json(request).await.map_err(name_older_version)?;
+        let pushed: Pushed = self.transport.read_json(request).await?;
         Ok(pushed.version)
     }
 
     /// Lists the last pushes of a bucket's app, oldest first.
     pub async fn pushes(&self, bucket: &str) -> Result<Vec<PastPush>> {
         let request = self.request(Method::GET, &paths::in_bucket(bucket, "app/history"));
-        self.transport.read_json(request).await.map_err(access::name_older_version)
+        self.transport.read_json(request).await
     }
 
     /// Returns the content of a static file.
@@ -126,15 +125,12 @@ impl Client {
             body: value.unwrap_or_default(),
             ..self.request(method, &paths::secret(bucket, name))
         };
-        self.transport.call(request).await.map(drop).map_err(name_older_version)
+        self.transport.call(request).await.map(drop)
     }
 
     /// Lists the names of a bucket's secrets.
     pub async fn secrets(&self, bucket: &str) -> Result<Vec<String>> {
-        self.transport
-            .read_json(self.request(Method::GET, &paths::secret(bucket, "")))
-            .await
-            .map_err(name_older_version)
+        self.transport.read_json(self.request(Method::GET, &paths::secret(bucket, ""))).await
     }
 
     /// Binds a host to a bucket, or removes it. Needs the admin key.
@@ -145,21 +141,11 @@ impl Client {
                 .json(&BindHost { bucket: bucket.to_owned() })?,
             None => self.admin(Method::DELETE, &paths::host(host)),
         };
-        self.transport.call(request).await.map(drop).map_err(name_older_version)
+        self.transport.call(request).await.map(drop)
     }
 
     /// Lists the bound hosts. Needs the admin key.
     pub async fn hosts(&self) -> Result<Vec<HostInfo>> {
-        self.transport
-            .read_json(self.admin(Method::GET, paths::HOSTS))
-            .await
-            .map_err(name_older_version)
+        self.transport.read_json(self.admin(Method::GET, paths::HOSTS)).await
     }
-}
-
-/// Says that apps need a newer node, if this one does not know their routes.
-pub(super) fn name_older_version(error: ClientError) -> ClientError {
-    error.if_unknown_route(
-        "this node knows no apps: upgrade all nodes to 0.3. Or --url names a bound host",
-    )
 }

@@ -26,7 +26,6 @@ impl Client {
         let idempotency_key = (method == Method::POST).then(random_name);
         let request =
             self.request(method, &format!("/-/buckets/{}?{}", path.join("/"), query.join("&")));
-        let response = self.transport.read_json(Request { idempotency_key, ..request }).await;
-        response.map_err(|error| error.if_unknown_route("this needs 0.6: upgrade all nodes"))
+        self.transport.read_json(Request { idempotency_key, ..request }).await
     }
 }

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use http::Method;
+use kvdb_client::Result;
 use kvdb_client::internal::transport::{Request, Response, text};
-use kvdb_client::{ClientError, Result};
 use kvdb_core::api::indexes::{Definition, IndexInfo, Migration, Rules, Start, Verified};
 use kvdb_core::api::paths;
 use serde::de::DeserializeOwned;
@@ -120,7 +120,7 @@ impl Client {
         let path = format!("{}/{part}?{}", paths::index(bucket, name), pairs.join("&"));
         let request = self.request(Method::GET, &path);
         let response = self.transport.send(&request).await?;
-        let checked = self.transport.check(&request, &response).map_err(name_older_version);
+        let checked = self.transport.check(&request, &response);
         Ok(IndexPage {
             cursor: text(&response.headers, paths::CURSOR).map(str::to_owned),
             revision: super::list::revision(&response.headers),
@@ -154,14 +154,10 @@ impl Client {
     }
 
     async fn index_json<T: DeserializeOwned>(&self, request: Request) -> Result<T> {
-        self.transport.read_json(request).await.map_err(name_older_version)
+        self.transport.read_json(request).await
     }
 
     async fn index_call(&self, request: Request) -> Result<Response> {
-        self.transport.call(request).await.map_err(name_older_version)
+        self.transport.call(request).await
     }
-}
-
-fn name_older_version(error: ClientError) -> ClientError {
-    error.if_unknown_route("this node has no indexes or migrations: upgrade all nodes to 0.4")
 }

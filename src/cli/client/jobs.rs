@@ -7,7 +7,6 @@ use kvdb_core::api::jobs::{JobInfo, PutJob, SchedulerChange, SchedulerInfo};
 use kvdb_core::api::paths;
 
 use super::Client;
-use super::app::name_older_version;
 
 /// Selects jobs.
 #[derive(Clone, Debug, Default)]
@@ -36,10 +35,7 @@ impl Client {
 
     /// Returns a job.
     pub async fn job(&self, bucket: &str, id: &str) -> Result<JobInfo> {
-        self.transport
-            .read_json(self.request(Method::GET, &paths::job(bucket, id)))
-            .await
-            .map_err(name_older_version)
+        self.transport.read_json(self.request(Method::GET, &paths::job(bucket, id))).await
     }
 
     /// Creates or replaces a job.
@@ -77,7 +73,7 @@ impl Client {
     }
 
     async fn call_jobs(&self, request: Request) -> Result<Response> {
-        self.transport.call(request).await.map_err(name_older_version)
+        self.transport.call(request).await
     }
 
     async fn call_as_owner_or_admin(&self, request: Request) -> Result<Response> {

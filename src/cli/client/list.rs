@@ -16,7 +16,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// A node ends a list after this time, so by then each list that has had its place is over.
 const PLACE_WAIT_MAX: Duration = Duration::from_secs(600);
 const PLACE_PAUSE: Duration = Duration::from_millis(100);
-/// The released nodes give this rejection no reason of its own.
+/// This rejection has no reason of its own.
 const NO_PLACE: &str = "too many lists are in flight";
 
 /// The response to a request for a list in a format with lines. Dropping it ends the request.

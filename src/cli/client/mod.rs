@@ -20,15 +20,14 @@ mod types;
 
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
-use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use http::{HeaderMap, HeaderValue, Method};
 use kvdb_client::internal::transport::{FOREIGN, Request, Transport, text};
 use kvdb_core::api::maintenance::{Compact, Compaction, TimeResets};
 use kvdb_core::api::usage::Usage;
 use kvdb_core::api::{
-    AddMember, Applied, BucketCreated, BucketInfo, Deleted, NewBucket, NewToken, PolicyChange,
-    ScriptInfo, ScriptMetrics, Status, TokenMinted, TransferLeader, Versions, paths,
+    AddMember, BucketCreated, BucketInfo, Deleted, NewBucket, NewToken, PolicyChange, ScriptInfo,
+    ScriptMetrics, Status, TokenMinted, TransferLeader, Versions, paths,
 };
-use kvdb_core::version;
 use kvdb_replica::tls::ClientTls;
 
 pub use self::app::LogQuery;
@@ -43,12 +42,6 @@ pub use kvdb_client::internal::{Event, Retry, Watch, retry};
 pub use kvdb_client::{
     Bucket, ClientError, Condition, Lease, LockOptions, Lost, Response, Result, Value, WriteOptions,
 };
-
-/// Says why a node has no path for the cluster's version.
-fn name_older_version(error: ClientError) -> ClientError {
-    error
-        .if_unknown_route("this node runs version 0.1, which knows no cluster version: try another")
-}
 
 /// The media type of scripts.
 const SOURCE: &str = "text/plain";
@@ -139,7 +132,6 @@ impl Client {
 
     /// Creates a bucket and returns its name.
     pub async fn create_bucket(&self, new: &NewBucket) -> Result<String> {
-        self.check_strict(new).await?;
         let request = self.admin(Method::POST, "/").json(new)?;
         let created: BucketCreated = self.transport.read_json(request).await?;
         Ok(created.id)
@@ -187,7 +179,6 @@ impl Client {
     /// secret key.
     /// Returns the node's warnings.
     pub async fn change_bucket(&self, bucket: &str, change: &PolicyChange) -> Result<Vec<String>> {
-        self.check_strict(&change.policy).await?;
         let warnings = |response: Response| warnings(&response);
         let request = self.request(Method::PATCH, &bucket_path(bucket)).json(change)?;
         let as_admin = Request { key: self.admin_key.clone(), ..request.clone() };
@@ -202,17 +193,6 @@ impl Client {
             }
             answer => answer.map(warnings),
         }
-    }
-
-    /// Fails if a node of an older release would ignore `strict`.
-    async fn check_strict(&self, policy: &NewBucket) -> Result<()> {
-        if policy.strict == Some(true)
-            && let Ok(versions) = self.versions().await
-        {
-            version::require(version::STRICT, versions.version)
-                .map_err(|error| ClientError::Invalid(error.to_string()))?;
-        }
-        Ok(())
     }
 
     /// Deletes a bucket with all its contents.
@@ -379,24 +359,6 @@ impl Client {
         Ok(self.transport.call(request).await?.body)
     }
 
-    /// Runs a source without keeping anything: as its owner, or `as_caller` with a key, a token or `stranger`.
-    /// Returns a [`DryRun`](kvdb_core::api::DryRun) in JSON.
-    pub async fn try_script(
-        &self,
-        bucket: &str,
-        source: Bytes,
-        args: &[(String, String)],
-        as_caller: Option<&str>,
-    ) -> Result<Bytes> {
-        let mut path = format!("{}?{}&dry_run", paths::scripts(bucket), pairs(args));
-        if let Some(caller) = as_caller {
-            path += &format!("&{}", paths::pair("dry_run_as", caller));
-        }
-        let mut request = self.request(Method::POST, &path).header(CONTENT_TYPE, SOURCE)?;
-        request.body = source;
-        Ok(self.transport.call(request).await?.body)
-    }
-
     /// Lists the scripts of a bucket.
     pub async fn scripts(&self, bucket: &str) -> Result<Vec<ScriptInfo>> {
         self.transport.read_json(self.request(Method::GET, &paths::scripts(bucket))).await
@@ -429,18 +391,6 @@ impl Client {
         format: ListFormat,
     ) -> Result<(Bytes, bool)> {
         let script = paths::script(bucket, name);
-        let metrics = self.request(Method::GET, &format!("{script}?metrics"));
-        let metrics: serde_json::Value = self.transport.read_json(metrics).await?;
-        if metrics.get("failures").is_none() {
-            // It would take the next request for a call of the script, and run it.
-            return Err(ClientError::Refused {
-                status: StatusCode::NOT_FOUND.as_u16(),
-                code: "path_not_found".to_owned(),
-                reason: None,
-                message: "this node is of an older version, which records no failures".to_owned(),
-                applied: Applied::No,
-            });
-        }
         let path = format!("{script}?failures&{}", format.query());
         let answer = self.transport.call(self.request(Method::GET, &path)).await?;
         Ok((answer.body, text(&answer.headers, paths::TRUNCATED).is_none()))
@@ -472,11 +422,7 @@ impl Client {
     /// Fails unless writes would continue without a member.
     pub async fn can_stop(&self, id: u64) -> Result<Status> {
         let status = self.transport.read_json(self.admin(Method::POST, &paths::can_stop(id))).await;
-        status.map_err(|error| {
-            error.without_effect().if_unknown_route(
-                "this node or the leader runs a release before 0.4: check `kvdb status` instead",
-            )
-        })
+        status.map_err(ClientError::without_effect)
     }
 
     /// Removes a member.
@@ -492,14 +438,12 @@ impl Client {
 
     /// The version that the cluster works by, and those of its members.
     pub async fn versions(&self) -> Result<Versions> {
-        let versions = self.transport.read_json(self.request(Method::GET, paths::VERSION)).await;
-        versions.map_err(name_older_version)
+        self.transport.read_json(self.request(Method::GET, paths::VERSION)).await
     }
 
     /// Raises the cluster's version to the newest that all members know.
     pub async fn raise_version(&self) -> Result<Versions> {
-        let versions = self.transport.read_json(self.admin(Method::POST, paths::VERSION)).await;
-        versions.map_err(name_older_version)
+        self.transport.read_json(self.admin(Method::POST, paths::VERSION)).await
     }
 
     /// Begins a check of the data on all members.
@@ -534,10 +478,7 @@ impl Client {
             &bucket.map_or(paths::USAGE.to_owned(), |own| paths::in_bucket(own, "usage")),
         );
         request.key = request.key.or(self.key.clone());
-        let usage = self.transport.read_json(request).await;
-        usage.map_err(|error| {
-            error.if_unknown_route("this node runs a release before 0.6: upgrade it")
-        })
+        self.transport.read_json(request).await
     }
 
     fn request(&self, method: Method, path_and_query: &str) -> Request {

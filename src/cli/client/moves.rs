@@ -78,12 +78,9 @@ impl Client {
         self.transport.call(request).await.map(drop)
     }
 
-    /// Reads the bytes that a copy may take; `None` from a node of 0.5.
-    pub async fn room(&self, bucket: &str) -> Result<Option<u64>> {
-        match self.transport.call(self.admin(Method::GET, &path(ROOM, bucket))).await {
-            Err(error) if error.is_unknown_route() => Ok(None),
-            response => Ok(encoding::decode("response", &response?.body).ok()),
-        }
+    /// Reads the bytes that a copy may take.
+    pub async fn room(&self, bucket: &str) -> Result<u64> {
+        self.call_move(Method::GET, ROOM, bucket, Bytes::new()).await
     }
 
     /// Makes a bucket's revision exceed this one. It needs the secret key.
@@ -93,9 +90,7 @@ impl Client {
             .transport
             .call(Request { idempotency_key: None, ..self.request(Method::POST, &path) })
             .await;
-        response
-            .map(drop)
-            .map_err(|error| error.if_unknown_route("a node is older than 0.6").without_effect())
+        response.map(drop).map_err(ClientError::without_effect)
     }
 
     async fn call_move<T: DeserializeOwned>(
@@ -107,10 +102,7 @@ impl Client {
     ) -> Result<T> {
         let path = path(template, bucket);
         let request = Request { body, idempotency_key: None, ..self.admin(method, &path) };
-        let response = self.transport.call(request).await;
-        let response = response.map_err(|error| {
-            error.if_unknown_route("a node is older than 0.5: upgrade its cluster")
-        })?;
+        let response = self.transport.call(request).await?;
         encoding::decode("response", &response.body)
             .map_err(|error| self.transport.malformed(error))
     }

@@ -6,13 +6,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvdb_client::internal::transport::REDIRECTS_MAX;
-use kvdb_core::api::{Applied, ErrorReason};
-use kvdb_core::error::{Error, Missing};
+use kvdb_core::api::Applied;
 use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::{Client, ClientError, Condition, ListFormat, ListOptions, WriteOptions, parse_urls};
+use super::{Client, ClientError, Condition, ListOptions, WriteOptions, parse_urls};
 
 /// A server that sends prepared answers and records the requests.
 struct Server {
@@ -210,14 +209,6 @@ async fn a_write_says_its_condition_and_its_time_to_live() {
 }
 
 #[tokio::test]
-async fn a_node_that_records_no_failures_does_not_run_the_script_instead() {
-    let old = server(|_| (200, vec![], r#"{"calls":1}"#)).await;
-    let error = client(&old).script_failures("b", "s", ListFormat::Text).await.unwrap_err();
-    assert!(error.to_string().contains("older version"), "{error}");
-    assert_eq!(*old.seen.lock(), ["GET /b/scripts/s?metrics Bearer k"]);
-}
-
-#[tokio::test]
 async fn the_next_node_is_asked_if_one_cannot_be_reached() {
     let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let server = server(|_| (200, vec![], "v")).await;
@@ -310,18 +301,26 @@ async fn only_a_node_can_report_success() {
     }
 }
 
-#[test]
-fn an_unknown_route_is_told_from_a_missing_resource() {
-    let shown = |what| {
-        let (code, message) =
-            ("path_not_found".to_owned(), Error::not_found(what, "x").to_string());
-        let reason = ErrorReason::parse(None, &code, &message);
-        let error =
-            ClientError::Refused { status: 404, code, reason, message, applied: Applied::No };
-        error.if_unknown_route("upgrade").to_string()
-    };
-    assert_eq!(shown(Missing::Path), "upgrade");
-    for what in [Missing::App, Missing::File, Missing::Job, Missing::Secret, Missing::Host] {
-        assert_eq!(shown(what), format!("no such {what}: x"));
-    }
+#[tokio::test]
+async fn an_unknown_route_is_told_from_a_missing_app() {
+    let missing = server(|_| {
+        (
+            404,
+            vec![("content-type", "application/json".to_owned())],
+            r#"{"error":{"code":"path_not_found","message":"m"}}"#,
+        )
+    })
+    .await;
+    assert!(client(&missing).app("b").await.unwrap().is_none());
+    let unknown = server(|_| {
+        (
+            404,
+            vec![("content-type", "application/json".to_owned())],
+            r#"{"error":{"code":"path_not_found","reason":"unknown_route","message":"m"}}"#,
+        )
+    })
+    .await;
+    let error =
+        crate::cli::terminal::error::CliError::from(client(&unknown).app("b").await.unwrap_err());
+    assert!(error.to_string().contains("bound host"), "{error}");
 }

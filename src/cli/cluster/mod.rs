@@ -137,9 +137,6 @@ impl Cluster {
             Cluster::Version { raise, json } => {
                 let versions =
                     if raise { client.raise_version().await? } else { client.versions().await? };
-                if raise {
-                    check_raised(&versions)?;
-                }
                 return match json {
                     true => print_json(&versions),
                     false => print(versions_text(&versions).as_bytes()),
@@ -147,19 +144,6 @@ impl Cluster {
             }
         };
         print(members_text(&status).as_bytes())
-    }
-}
-
-/// Fails if a member's newer binary could not raise the version. An older node reports success at the version that it knows.
-fn check_raised(Versions { version, members, .. }: &Versions) -> Result<(), CliError> {
-    let is_newer = |member: &MemberVersion| member.version > Some(*version);
-    match members.iter().find(|member| !is_newer(member)) {
-        Some(MemberVersion { id, .. }) if members.iter().any(is_newer) => {
-            Err(CliError::Other(format!(
-                "the cluster is still at version {version}, because node {id} does not support a later one: install the new binary there first"
-            )))
-        }
-        _ => Ok(()),
     }
 }
 
@@ -177,8 +161,7 @@ pub(super) async fn print_status(client: &Client, json: bool) -> Result<(), CliE
         true => print_json(&status)?,
         false => print(status_text(&status, std::io::stdout().is_terminal()).as_bytes())?,
     }
-    // A node of version 0.1 does not say it.
-    if status.has_quorum.unwrap_or(status.leader.is_some()) {
+    if status.has_quorum == Some(true) {
         return Ok(());
     }
     Err(CliError::NoWrites(status.no_quorum_reason.unwrap_or("no node leads".to_owned())))
@@ -238,8 +221,7 @@ fn backup_text(backup: &BackupStatus) -> String {
         (Some(at), None) => at,
         (None, _) => "not yet".to_owned(),
     };
-    // 0.2 reports neither field.
-    match backup.restorable_until.is_none() && backup.unverified_seconds.is_some() {
+    match backup.restorable_until.is_none() {
         true => format!("backup    none yet after {} s{failure}\n", backup.age_seconds),
         false => format!("backup    {} s old{failure}\nverified  {verified}\n", backup.age_seconds),
     }

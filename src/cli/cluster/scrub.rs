@@ -12,7 +12,7 @@ use crate::cli::terminal::io::{StatusLine, print};
 
 /// Time between two looks at the members.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// Time for a member to begin. One that has not by then is silent, or of an older version.
+/// Time for a member to begin. One that has not by then is silent.
 const BEGIN_TIME: Duration = Duration::from_secs(8);
 
 /// Has all members check their data, and shows the results.

@@ -68,8 +68,7 @@ impl Deletion<'_> {
                 continue;
             }
             let step = step.map_err(|error| {
-                let remedy = "deleting by prefix needs version 0.3: upgrade all nodes";
-                match CliError::from(error.if_unknown_route(remedy)) {
+                match CliError::from(error) {
                     failure if dry_run || failure.is_unknown() || !retry.was_unknown() => failure,
                     failure => CliError::Unknown(format!(
                         "{failure}. The response to an earlier attempt was lost, so it may have deleted keys"

@@ -75,7 +75,7 @@ pub(super) async fn wait(client: &Client, bucket: &str, mut index: IndexInfo) ->
     }
 }
 
-/// An export for an old command names rules that nobody has asked for. This makes them the default again, and returns that.
+/// An export of format 3 or earlier may name rules that nobody has asked for. This makes them the default again, and returns that.
 pub(crate) fn as_default_rules(
     indexes: &mut BTreeMap<String, Definition>,
     default: Rules,

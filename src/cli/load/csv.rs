@@ -1,5 +1,6 @@
 //! Reads tables as spreadsheets save them: with any common separator and line end, title rows and empty rows.
 
+use kvdb_core::text::BYTE_ORDER_MARK;
 use std::collections::VecDeque;
 use std::io::{self, Read};
 
@@ -288,7 +289,7 @@ impl<'l> Table<'l> {
             && own
                 .iter()
                 .zip(&self.columns)
-                .all(|(cell, (_, name))| cell.trim_start_matches('\u{feff}').trim() == name)
+                .all(|(cell, (_, name))| cell.trim_start_matches(BYTE_ORDER_MARK).trim() == name)
         {
             return Err("it repeats the header: remove it".to_owned());
         }

@@ -55,7 +55,7 @@ impl Target<'_> {
             Ok(indexes) => Ok(Some(indexes)),
             Err(ClientError::Refused { status: 401 | 403, .. }) => Ok(None),
             Err(error) if error.is_retryable() => Err(error.into()),
-            // Older nodes have no indexes. The next request reports any other problem.
+            // The next request reports any other problem.
             Err(_) => Ok(Some(Vec::new())),
         }
     }

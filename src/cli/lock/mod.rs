@@ -134,9 +134,7 @@ impl Lock {
                 ));
                 Ok(HELD)
             }
-            Err(error) => Err(error
-                .if_unknown_route("this node has no locks: upgrade all nodes to 0.5")
-                .into()),
+            Err(error) => Err(error.into()),
         }
     }
 

@@ -6,7 +6,6 @@ use std::time::Duration;
 use futures::future::join_all;
 use kvdb_core::api::ErrorCode;
 use kvdb_core::api::moves::{BucketStatus, MoveStatus};
-use kvdb_core::version;
 use tokio::time::timeout;
 
 use super::Result;
@@ -110,8 +109,7 @@ async fn check_forwarding(
 /// Fails unless a cluster's disks have room for this many more bytes.
 pub(super) async fn check_room(target: &Client, bucket: &str, bytes: u64) -> Result<()> {
     let room = Patience::default().repeat(async || Ok(target.room(bucket).await?)).await?;
-    let (room, needed, url) =
-        (room.unwrap_or(u64::MAX) >> 20, bytes >> 20, target.urls().join(","));
+    let (room, needed, url) = (room >> 20, bytes >> 20, target.urls().join(","));
     if needed <= room {
         return Ok(());
     }
@@ -135,12 +133,10 @@ fn is_exposed(url: &str) -> bool {
 
 fn check_target(bucket: &BucketStatus, source: &MoveStatus, target: &MoveStatus) -> Result<()> {
     let fail = |text: String| Err(CliError::Other(text));
-    if source.version != target.version || source.version < version::MOVES {
+    if source.version != target.version {
         return fail(format!(
-            "the source has cluster version {} and the target {}, but a move needs the same, at least {}: upgrade, and run `kvdb cluster version --raise`",
-            source.version,
-            target.version,
-            version::MOVES
+            "the source has cluster version {} and the target {}, but a move needs the same: upgrade, and run `kvdb cluster version --raise`",
+            source.version, target.version
         ));
     }
     if source.now.max(bucket.meta.now) > target.now + target.settings.clock_skew_max_ms {

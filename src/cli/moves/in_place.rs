@@ -7,7 +7,6 @@ use kvdb_core::clock::ClockAndRandom;
 use kvdb_core::kv::moves::copy::{self, Load};
 use kvdb_core::kv::placement::{Birth, Cursor, Point, State};
 use kvdb_core::kv::{BucketId, BucketMeta, BucketName, SharedView, store};
-use kvdb_core::version;
 use kvdb_replica::storage::{self, DataDir, Tuning};
 
 use super::Result;
@@ -89,7 +88,6 @@ pub(crate) struct InPlace<'p> {
     replaced: Option<u64>,
     /// The bucket before this command.
     own: BucketStatus,
-    version: u32,
 }
 
 impl<'p> InPlace<'p> {
@@ -100,7 +98,6 @@ impl<'p> InPlace<'p> {
         arguments: Arguments,
     ) -> Result<Self> {
         let status = client.move_status(bucket).await?;
-        version::require(version::MOVES, status.version)?;
         let own = status.bucket.ok_or_else(|| {
             CliError::Other(format!(
                 "the cluster has no bucket `{bucket}`: omit --in-place to create it"
@@ -118,16 +115,7 @@ impl<'p> InPlace<'p> {
         };
         let backup_to = status.settings.backup_to;
 
-        Ok(InPlace {
-            client,
-            bucket,
-            arguments,
-            backup_to,
-            cluster: status.cluster,
-            replaced,
-            own,
-            version: status.version,
-        })
+        Ok(InPlace { client, bucket, arguments, backup_to, cluster: status.cluster, replaced, own })
     }
 
     /// Returns true if an earlier restore of the bucket has not finished.
@@ -287,13 +275,8 @@ impl Restoring<'_> {
                     }
                 }
                 _ if status.placement.outcomes.contains(&(id, true)) => return Ok(()),
-                _ if self.replaced.get().is_none()
-                    && self.of.version >= version::RESTORE_POINTS =>
-                {
-                    Step::RestoreTo { id, epoch: status.placement.epoch, point }
-                }
                 _ if self.replaced.get().is_none() => {
-                    Step::Restore { id, epoch: status.placement.epoch }
+                    Step::RestoreTo { id, epoch: status.placement.epoch, point }
                 }
                 _ => {
                     return Err(CliError::Other(

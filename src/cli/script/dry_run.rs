@@ -100,13 +100,7 @@ impl Try {
         for warning in script::describe_mistakes(&String::from_utf8_lossy(&source)) {
             note(&format!("warning: {warning}"));
         }
-        let report = match (&self.method, &self.path, &self.header[..], &self.body) {
-            // Nodes of older versions know only this request.
-            (None, None, [], None) if self.job.is_none() => {
-                client.try_script(&self.bucket, source, &args, self.caller.as_deref()).await?
-            }
-            _ => client.try_request(&self.bucket, &self.request(&source, &args)?).await?,
-        };
+        let report = client.try_request(&self.bucket, &self.request(&source, &args)?).await?;
         let failed = |error: serde_json::Error| CliError::Other(format!("the report: {error}"));
         let mut ran: DryRun = serde_json::from_slice(&report).map_err(failed)?;
         if self.json {

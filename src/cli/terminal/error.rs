@@ -117,6 +117,9 @@ fn advice(error: &ClientError) -> &'static str {
         _ if error.is_retryable() => {
             "Nothing was done. `kvdb status` shows lasting causes; otherwise try again in a moment, or at another node"
         }
+        _ if error.is_unknown_route() => {
+            "Check that --url names a node and not a bound host, and that no node is older than this command"
+        }
         // The message names the role that is missing.
         ClientError::Refused { reason: Some(ErrorReason::RoleMissing), .. } => "",
         ClientError::Refused { code, .. } => match code.as_str() {

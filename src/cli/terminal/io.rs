@@ -170,11 +170,6 @@ impl Drop for StatusLine {
     }
 }
 
-/// Removes the byte order mark that some editors write at the start of a file.
-pub(crate) fn without_bom(text: &[u8]) -> &[u8] {
-    text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text)
-}
-
 /// Formats a number with a noun whose plural ends in `s`.
 pub(crate) fn count(number: u64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })

@@ -1,13 +1,12 @@
 //! Quotes the arguments of commands that are printed for the user to run.
 
+use std::borrow::Cow;
 use std::path::Path;
 
 /// Quotes a word for a shell, if it needs that.
 pub(crate) fn quoted(word: &str) -> String {
-    match word.chars().all(|c| c.is_alphanumeric() || "/:._-,".contains(c)) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
-    }
+    // Only a NUL byte fails, which no argument or path can have.
+    shlex::try_quote(word).map_or_else(|_| format!("{word:?}"), Cow::into_owned)
 }
 
 /// Quotes a path for a printed command, and makes it absolute because that command may run in another directory.

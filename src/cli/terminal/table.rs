@@ -2,6 +2,8 @@
 
 use std::io::IsTerminal;
 
+use unicode_width::UnicodeWidthStr;
+
 use super::error::CliError;
 use super::io::print_lines;
 
@@ -31,11 +33,14 @@ pub(crate) fn aligned(columns: &[&str], rows: &[Vec<String>]) -> String {
     let lines: Vec<&Vec<String>> = std::iter::once(&header).chain(rows).collect();
     let width = |column: usize| {
         let cells = lines.iter().filter_map(|line| line.get(column));
-        cells.map(|cell| cell.chars().count()).max().unwrap_or_default() + GAP
+        cells.map(|cell| cell.width()).max().unwrap_or_default() + GAP
     };
     let widths: Vec<usize> = (0..columns.len()).map(width).collect();
     let line = |cells: &&Vec<String>| {
-        let cells = cells.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}"));
+        let cells = cells
+            .iter()
+            .zip(&widths)
+            .map(|(cell, width)| cell.clone() + &" ".repeat(width - cell.width()));
         format!("{}\n", cells.collect::<String>().trim_end())
     };
     lines.iter().map(line).collect()
@@ -64,6 +69,10 @@ mod tests {
         assert_eq!(
             aligned(&columns, &rows),
             "name   version  mode\ngrüße  7\na      12       owner\n"
+        );
+        assert_eq!(
+            aligned(&["a", "b"], &[vec!["東京".to_owned(), "1".to_owned()]]),
+            "a     b\n東京  1\n"
         );
         assert_eq!(named(&columns, &rows), "grüße version=7\na version=12 mode=owner\n");
     }

@@ -117,7 +117,7 @@ pub struct DryRun<'a> {
     /// True if anything was left out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub truncated: bool,
-    /// The true sizes of the parts that limits may shorten; since 0.9.
+    /// The true sizes of the parts that limits may shorten.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub totals: Option<DryRunTotals>,
 }

@@ -5,12 +5,11 @@ pub use kvdb_protocol::reason::ErrorReason;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::ErrorCode;
     use crate::error::{Error, Missing, TRANSACTION_WRITES};
     use crate::kv::{Grant, Role};
 
     #[test]
-    fn a_reason_is_read_by_its_name_and_by_the_phrase_that_released_clients_match() {
+    fn a_reason_is_read_by_its_name() {
         let token = Grant { owner: false, roles: vec![Role::Logs], ..Grant::owner() };
         for (error, name) in [
             (Error::NoLeader("yet".to_owned()), Some("election")),
@@ -27,10 +26,9 @@ mod tests {
             (Error::AskAnother("damaged".to_owned()), None),
             (token.check_owner_or(&[]).unwrap_err(), None),
         ] {
-            let (reason, code) = (ErrorReason::of(&error), ErrorCode::of(&error).as_str());
+            let reason = ErrorReason::of(&error);
             assert_eq!(reason.map(ErrorReason::as_str), name);
-            assert_eq!(ErrorReason::parse(name, code, "reworded"), reason);
-            assert_eq!(ErrorReason::parse(None, code, &error.to_string()), reason);
+            assert_eq!(name.and_then(ErrorReason::parse), reason);
         }
         assert!(Error::InvalidTicket.to_string().contains("kvdb_ticket"));
     }

@@ -138,13 +138,13 @@ pub struct Status {
     pub snapshot_index: u64,
     /// Index of the last entry purged from the log; 0 if there is none.
     pub purged_index: u64,
-    /// True if the cluster can take writes; missing in the answer of a node of version 0.1.
+    /// True if the cluster can take writes.
     #[serde(default)]
     pub has_quorum: Option<bool>,
     /// The reason why it cannot.
     #[serde(default)]
     pub no_quorum_reason: Option<String>,
-    /// The verdict on the cluster's health; missing in the response of a node before 0.4.
+    /// The verdict on the cluster's health.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<Health>,
     /// The jobs of all buckets that have no attempt left; missing if the leader does not report them.
@@ -465,7 +465,7 @@ pub struct ScriptInfo {
     /// SHA-256 of its source, in hex.
     pub sha256: String,
     /// Those who may call it: `anyone` who may execute scripts, only the `owner`, or the owner and named `tokens`. With the last,
-    /// it has the owner's permissions. A list of versions, and nodes before 0.9, omit this.
+    /// it has the owner's permissions. A list of versions omits this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub callers: Option<String>,
     /// The names of those tokens.

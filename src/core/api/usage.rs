@@ -10,7 +10,7 @@ pub struct Usage {
     pub rows: Vec<UsageRow>,
     /// The nodes that have responded.
     pub nodes: Vec<u64>,
-    /// True if a node did not respond, or runs a release before 0.6.
+    /// True if a node did not respond.
     pub partial: bool,
 }
 

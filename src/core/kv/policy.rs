@@ -268,7 +268,7 @@ impl fmt::Debug for Credential {
 }
 
 impl Policy {
-    /// Encodes the policy's row. Releases before 0.6 can read it unless the bucket is strict.
+    /// Encodes the policy's row.
     pub fn encode(&self) -> Result<Vec<u8>> {
         encoding::encode_extended(STRICT_LAYOUT, self, self.strict)
     }

@@ -58,7 +58,7 @@ fn creation(
     if txn.row(&Row::bucket(name))?.is_some() {
         return Err(Error::Conflict(format!("the bucket `{name}` exists already")));
     }
-    let policy = txn.encode_policy(&patch.create()?)?;
+    let policy = patch.create()?.encode()?.into();
     let rows = vec![Write { row: Row::policy(), value: Some(policy) }];
     let answer = Response { status: 201, ..Response::text(name.to_string()) };
     retry::record(cx, txn, &answer, None)?;

@@ -104,9 +104,6 @@ fn evaluate_as(cx: &mut Context<'_>, overlay: Overlay, is_prefetch: bool) -> Eva
         BucketRequest::RaiseRevision(above, credential) => {
             moves::raise_revision(cx, txn, *above, credential)
         }
-        BucketRequest::RecordRevision => {
-            Ok(moves::set_revision(cx.meta.placement().clone(), txn.read_revision() + 1))
-        }
         BucketRequest::Step(step) => jobs::step(cx, txn, step).map(Ran::Step),
         BucketRequest::BuildIndex(time) => {
             time.measure(|| index::build_index(cx, txn)).map(Ran::Step)

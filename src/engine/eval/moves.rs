@@ -7,9 +7,8 @@ use kvdb_core::kv::moves::{Change, Site, Step};
 use kvdb_core::kv::placement::{BEING_MOVED, State};
 use kvdb_core::kv::{
     BucketMeta, Counts, Credential, DIRECTORY, Effect, Operation, Overlay, Placement, Placing,
-    Replaced, Response, Row, Table, Transaction, Write, grant, store,
+    Replaced, Response, Row, Table, Transaction, Write, grant,
 };
-use kvdb_core::version;
 
 use super::context::{Context, Ran};
 use super::output::{Evaluation, Output, Written};
@@ -43,7 +42,6 @@ fn effect_of(
     overlay: &Overlay,
     is_taken: bool,
 ) -> Result<(Effect, Option<Replaced>)> {
-    version::require(version::MOVES, store::cluster_version(site.view)?)?;
     if is_taken {
         return Err(Error::Conflict(format!("the bucket `{name}` exists already")));
     }
@@ -57,19 +55,17 @@ fn effect_of(
     Ok(match step.run(site, overlay.revision())? {
         Change::Place(placing, replaced) => (Effect::Place(placing), Some(replaced)),
         Change::Delete => {
-            (Effect::DeleteBucket { directory: Vec::from_iter(last_destination(site)?) }, None)
+            (Effect::DeleteBucket { directory: Vec::from_iter(last_destination(site)) }, None)
         }
     })
 }
 
 /// Records where a forgotten bucket went. An earlier source would otherwise take it for deleted, and could reopen its own copy.
-fn last_destination(site: &Site<'_>) -> Result<Option<Write>> {
-    let is_kept = store::cluster_version(site.view)? >= version::FORGOTTEN_MOVES;
-    let to = site.meta.placement().destination.as_ref().filter(|_| is_kept);
-    Ok(to.map(|to| Write {
+fn last_destination(site: &Site<'_>) -> Option<Write> {
+    site.meta.placement().destination.as_ref().map(|to| Write {
         row: Row::named(Table::Forgotten, &site.birth().name()),
         value: Some(to.urls.join(",").into()),
-    }))
+    })
 }
 
 /// Fails if the bucket's placement does not allow a request to run.
@@ -97,12 +93,8 @@ pub(super) fn raise_revision(
     if txn.read_revision() > above {
         return Ok(Ran::Responded(Response::text("")));
     }
-    version::require(version::MOVES, txn.cluster_version()?)?;
     let revision = above + 1;
-    Ok(set_revision(Placement { history_start: revision, ..cx.meta.placement().clone() }, revision))
-}
-
-pub(super) fn set_revision(placement: Placement, revision: u64) -> Ran {
+    let placement = Placement { history_start: revision, ..cx.meta.placement().clone() };
     let placing = Placing { placement, revision, ..Placing::default() };
-    Ran::WithEffect(Response::text(""), Effect::Place(Box::new(placing)))
+    Ok(Ran::WithEffect(Response::text(""), Effect::Place(Box::new(placing))))
 }

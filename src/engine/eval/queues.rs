@@ -25,7 +25,7 @@ pub(super) fn note_failed_takes(
     }
     let error = match &report.result {
         Ok(answer) if answer.is_completed() => None,
-        // Released scripts may put a job back by rejecting the call.
+        // A script may put a job back by rejecting the call.
         Ok(Response { status: ..500 | 503, .. })
         | Err(Error::Conflict(_) | Error::PreconditionFailed(_) | Error::Forbidden(_))
             if !report.txn.is_strict()? =>
@@ -47,7 +47,7 @@ pub(super) fn note_failed_takes(
         ) => None,
         Err(error) => Some(error.clone()).filter(|error| !is_node_failure(error)),
     };
-    // In 0.5 no failure used an attempt, so an outage must not empty the queue of a program that has asked for nothing new.
+    // An outage must not empty the queue of a program that has not asked to count failures.
     let counts_all = is_by_trigger || report.txn.is_strict()?;
     let notes = report.txn.features.coordinated.get_or_insert_default();
     let jobs = notes

@@ -63,8 +63,6 @@ pub enum BucketRequest {
     Place(Box<PlacingRequest>),
     /// Makes the bucket's revision exceed this one, for its owner.
     RaiseRevision(u64, Credential),
-    /// Writes the bucket's revision into the log, for older commands that cannot compute it when they restore a backup.
-    RecordRevision,
 }
 
 /// A step for a bucket.

@@ -1,7 +1,7 @@
 //! Idempotency keys: a request takes effect once, however often it is sent.
 //!
 //! The command that has a request's writes also records its response, and a retry gets that record. Two cases need more, and
-//! both rest on guesses that are released. Add no others.
+//! both rest on guesses. Add no others.
 //!
 //! - **A request with a password** is recorded under a slow digest: see [`needs_slow_digest`].
 //! - **A retry with a fresh signature** runs its script again, because only that can check the signature: see

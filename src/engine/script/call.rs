@@ -231,7 +231,6 @@ impl Report {
         for line in self.log.iter().filter(|line| !line.starts_with(super::log::REJECTED_INPUT)) {
             tracing::info!(
                 // The name by which `--log` selects these lines.
-                target: "kvdb::script",
                 script = call.name.as_str(),
                 path = call.request.logged_path(),
                 request = call.request.id(),

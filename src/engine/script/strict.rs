@@ -4,7 +4,7 @@
 //! [`Host::warn_or_fail`](super::host::Host::warn_or_fail). This file has those that only the end of the call can decide.
 //!
 //! In a strict bucket every call is strict, and the operations of [`Host::advise`](super::host::Host::advise) are errors too.
-//! Released programs rely on both sets, so a further error needs a new [rule set](kvdb_core::kv::policy::STRICT_RULES).
+//! Programs rely on both sets, so a further error needs a new [rule set](kvdb_core::kv::policy::STRICT_RULES).
 
 use bytes::Bytes;
 use kvdb_core::error::{Error, Result};
@@ -88,7 +88,7 @@ impl Warnings {
         let counts = |doubt: &Warning| match handoff {
             // The call runs again.
             Some(Handoff::Suspend(_)) => false,
-            // A warning about a list fails `kvdb test`, and in 0.4 a call that watches has none.
+            // A warning about a list fails `kvdb test`, so a call that watches gets none.
             Some(Handoff::Watch(_)) => doubt.is_error,
             None => true,
         };

@@ -167,10 +167,6 @@ async fn admit(
     } else {
         (body, None)
     };
-    if !server.node.has_apps() {
-        // An older leader would not know the path.
-        call::read_app(server, site).await?;
-    }
     let header = site.to_header()?;
     head.headers.insert(SITE, header);
     Ok(read::or_substitute(head, execute(server, head, Ok(&WRITE), body).await?, substitute)

@@ -30,7 +30,6 @@ const READ: Endpoint = Endpoint {
 const WRITE: Endpoint = Endpoint {
     method: Method::PUT,
     parameters: &[IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
-    needs_apps: true,
     runs: Runs::Leader,
     ..READ
 };

@@ -12,7 +12,6 @@ mod indexes;
 pub(super) mod model;
 pub(super) mod moves;
 mod scripts;
-mod versions;
 
 use std::sync::LazyLock;
 

@@ -47,8 +47,6 @@ pub(crate) struct Endpoint {
     pub(crate) needs: Needs,
     /// The roles of named tokens that it accepts, too.
     pub(crate) roles: &'static [Role],
-    /// True if the cluster's version must allow apps.
-    pub(crate) needs_apps: bool,
     pub(crate) runs: Runs,
     pub(crate) waits: Option<Waits>,
     pub(crate) body: &'static [Media],
@@ -228,7 +226,6 @@ pub(crate) const DEFAULT: Endpoint = Endpoint {
     advice: "",
     needs: Needs::Nothing,
     roles: &[],
-    needs_apps: false,
     runs: Runs::Node,
     waits: None,
     body: &[],

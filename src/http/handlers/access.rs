@@ -51,7 +51,7 @@ pub(crate) async fn create_token(
     };
     let created = created?;
     let (id, request) = (String::from_utf8_lossy(&created.body), head.cause.request.to_string());
-    tracing::info!(target: "kvdb::http::handlers::access", id = &*id, name, permissions, request, "created a named token");
+    tracing::info!(id = &*id, name, permissions, request, "created a named token");
     let body = [&created.body[..], b".", secret.as_bytes()].concat().into();
     // The token exists by now, so an error here may not say that nothing was applied.
     let answer = format_token(head, kv::Response { body, ..created });
@@ -102,7 +102,7 @@ pub(crate) async fn rotate(
     };
     let (key, overlap) = (rotation.key.as_str(), rotation.overlap);
     let answer = server.execute(head, &body, Operation::Rotate(Box::new(rotation))).await?;
-    tracing::info!(target: "kvdb::http::handlers::access", key, overlap, request = head.cause.request.to_string(), "accepted a rotation");
+    tracing::info!(key, overlap, request = head.cause.request.to_string(), "accepted a rotation");
     Ok(with_ignored(from_result(Ok(answer))?, &ignored))
 }
 

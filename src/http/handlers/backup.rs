@@ -9,7 +9,6 @@ use axum::body::Body;
 use axum::response::Response;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use http::header::{ACCEPT, USER_AGENT};
 use http::{HeaderValue, StatusCode};
 use kvdb_backup::{PartStream, Source};
 use kvdb_core::error::Error;
@@ -62,20 +61,10 @@ pub(crate) async fn export(server: &Arc<ServerState>, head: &RequestHead) -> Out
     }
     let permit = server.admission.admit_export(bucket)?;
 
-    // The commands up to 0.5 send just these headers. They would report a newer format as no export at all.
-    let is_old_command =
-        !head.headers.contains_key(USER_AGENT) && head.header(&ACCEPT) == Some("application/json");
     // The admin key may copy all data by a backup, which a quarantined node does not serve.
     let credential = Some(head.credential()?)
         .filter(|own| !(head.query.flag("quarantined") && server.node.is_admin(own)));
-    let parts =
-        server.node.services().backups.export(bucket, credential.as_ref(), is_old_command).await?;
-    if is_old_command && server.node.group().is_strict(bucket)? {
-        let remedy = "upgrade the `kvdb` command to 0.6, or accept application/jsonl";
-        return Err(
-            Error::NotAcceptable(format!("a strict bucket has export format 5: {remedy}")).into()
-        );
-    }
+    let parts = server.node.services().backups.export(bucket, credential.as_ref()).await?;
     let pieces = stream::unfold(Some((parts, permit)), async |open| {
         let (mut parts, permit) = open?;
         match parts.recv().await {

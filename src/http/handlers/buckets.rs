@@ -134,7 +134,7 @@ pub(crate) async fn change_policy(
         let (request, idempotency_key) =
             (BucketRequest::ReplaceSecretKey(patch.into()), read_idempotency_key(head, &body)?);
         let answer = server.node.group().execute(bucket, request, idempotency_key).await?;
-        tracing::info!(target: "kvdb::http::buckets", bucket = bucket.as_str(), "the admin key has replaced a secret key");
+        tracing::info!(bucket = bucket.as_str(), "the admin key has replaced a secret key");
         answer
     } else {
         server.execute(head, &body, Operation::ChangePolicy(patch.into())).await?
@@ -155,12 +155,6 @@ fn policy_fields(head: &RequestHead, body: &Bytes) -> Result<Fields> {
 /// Fails if the policy of a strict bucket has an unknown field. Clients send back the fields that they have read.
 fn check_all_known(ignored: &Ignored) -> Result<()> {
     ignored.rejection(&schema::fields::<BucketInfo>()).map_or(Ok(()), Err)
-}
-
-/// Returns true if a request to this endpoint makes a bucket strict.
-pub(crate) fn requests_strict(endpoint: &str, head: &RequestHead, body: &Bytes) -> bool {
-    matches!(endpoint, "createBucket" | "changePolicy")
-        && Fields::parse(head, body).is_ok_and(|fields| fields.flag("strict"))
 }
 
 /// Returns true if nothing else is to change. That much the admin key may do, for an owner who has lost the old key.
@@ -193,7 +187,7 @@ pub(crate) async fn delete(
         }
         if server.node.group().is_strict(bucket)? {
             return Err(Error::invalid(format!(
-                "the bucket is strict, so nothing was deleted: add `?confirm={bucket}`, or use a `kvdb` command of 0.6 or later. {DELETION_ADVICE}"
+                "the bucket is strict, so nothing was deleted: add `?confirm={bucket}`. {DELETION_ADVICE}"
             ))
             .into());
         }

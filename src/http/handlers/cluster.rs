@@ -6,11 +6,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvdb_core::api::{AddMember, Applied, TransferLeader};
 use kvdb_core::error::{Error, Result};
+use kvdb_core::text::without_bom;
 use serde::de::DeserializeOwned;
 
 use crate::request::body::RequestBody;
 use crate::request::head::{RequestHead, placeholder};
-use crate::request::text::without_bom;
 use crate::response::{self, Outcome, with_applied};
 use crate::server::state::ServerState;
 

@@ -9,6 +9,7 @@ use kvdb_core::api::jobs::DryRunJob;
 use kvdb_core::api::paths;
 use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::ScriptName;
+use kvdb_core::text::without_bom;
 use kvdb_engine::script::{self, CallKind, HttpRequest, JobContext, ScriptCall};
 
 use super::dry_run::{self, NAME};
@@ -19,7 +20,6 @@ use crate::app::call;
 use crate::request::body::RequestBody;
 use crate::request::head::RequestHead;
 use crate::request::site::{Site, origin_of};
-use crate::request::text::without_bom;
 use crate::response::Outcome;
 use crate::server::state::ServerState;
 

@@ -41,6 +41,9 @@ pub(crate) fn readyz(server: &ServerState, writes: bool) -> Response {
             stall.as_secs()
         ));
     }
+    if let Some(why) = server.node.version_problem() {
+        return reject(format!("not ready: {why}\n"));
+    }
     match server.node.check_writes() {
         Err(why) if writes => reject(format!("{why}\n")),
         _ if server.node.group().is_behind() => {

@@ -128,7 +128,7 @@ async fn gather(
     Ok(page)
 }
 
-/// The filters by level and text. Nodes of release 0.3 do not know them, so the first node applies them to all entries.
+/// The filters by level and text.  The first node applies them to the entries of all.
 fn filter(head: &RequestHead) -> Result<impl Fn(&LogEntry) -> bool> {
     let kinds: &[LogKind] = match head.query.text("level").as_deref() {
         None | Some("info") => &[LogKind::Log, LogKind::Slow, LogKind::Error],
@@ -141,7 +141,7 @@ fn filter(head: &RequestHead) -> Result<impl Fn(&LogEntry) -> bool> {
         let has = |wanted: &String| {
             [&entry.message, &entry.route].iter().any(|text| text.to_lowercase().contains(wanted))
         };
-        // A warning is a line of the kind `log`, because released commands know no other kind for it.
+        // A warning is a line of the kind `log` with a prefix.
         let is_warning = entry.kind == LogKind::Log && entry.message.starts_with(WARNING_PREFIX);
         let level = if is_warning { LogKind::Slow } else { entry.kind };
         // The dropped entries may have matched.

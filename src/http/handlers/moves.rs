@@ -89,7 +89,7 @@ pub(crate) async fn probe(
     Ok(with_applied(encoded(&())?, Applied::No))
 }
 
-/// Checks that a URL leads to the expected cluster, and that this trusts us as a proxy. A node of 0.5 says neither.
+/// Checks that a URL leads to the expected cluster, and that this trusts us as a proxy.
 async fn check_target(
     server: &ServerState,
     url: &str,
@@ -105,7 +105,7 @@ async fn check_target(
         )
         .await?;
     let Some((cluster, client)) = seen.get(CLUSTER).zip(seen.get(SEEN_CLIENT)) else {
-        return Ok(());
+        return Err("the server there is no KVdb node, or a proxy drops its headers".to_owned());
     };
     if cluster == server.node.group().cluster_id() || expected.is_some_and(|own| own != cluster) {
         let remedy = "pass URLs in --to at which the source's nodes reach the target";
@@ -169,7 +169,8 @@ fn audited(step: &Step) -> Option<&'static str> {
         Step::Discard(_) => "discard a received bucket",
         Step::Reopen(_) => "abort the move of a bucket",
         Step::Forget(_) => "free the name of a moved bucket",
-        Step::Restore { .. } | Step::RestoreTo { .. } => "begin to restore a bucket",
+        Step::Reserved => return None,
+        Step::RestoreTo { .. } => "begin to restore a bucket",
         Step::Reclaim(_) => "reopen a bucket whose target is lost",
         Step::Restored { .. } => "open a restored bucket",
     })

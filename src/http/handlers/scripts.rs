@@ -232,7 +232,7 @@ pub(crate) async fn read_failures(server: &ServerState, head: &RequestHead) -> O
     Ok(response)
 }
 
-/// The failures in a node's metrics. A node of version 0.1 gives none, because it does not keep them.
+/// The failures in a node's metrics.
 #[derive(Deserialize)]
 struct NodeFailures {
     failures: Vec<ScriptFailure>,

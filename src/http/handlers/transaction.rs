@@ -11,6 +11,7 @@ use kvdb_core::api::paths;
 use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::limits::BATCH_OPERATIONS_MAX;
 use kvdb_core::kv::{BatchOperation, Key, Lifetime, Number, Operation};
+use kvdb_core::text::without_bom;
 use kvdb_engine::eval::BucketRequest;
 use serde::de::{Error as _, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
@@ -22,7 +23,7 @@ use crate::request::body::RequestBody;
 use crate::request::head::RequestHead;
 use crate::request::idempotency::read_idempotency_key;
 use crate::request::names::{Ignored, Others};
-use crate::request::text::{parse_whole, without_bom};
+use crate::request::text::parse_whole;
 use crate::response::{Outcome, from_result, with_ignored};
 use crate::server::state::ServerState;
 

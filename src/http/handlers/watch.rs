@@ -160,7 +160,7 @@ async fn send_events(
             Ok(Event::End(reason, revision)) => return client.end(Bytes::new(), reason, revision),
             Err(error) => {
                 // The body breaks off, and the client resumes, here or at another node.
-                tracing::error!(target: "kvdb::http::watch", %error, "a watch failed");
+                tracing::error!(%error, "a watch failed");
                 return;
             }
         };

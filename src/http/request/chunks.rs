@@ -10,6 +10,7 @@ use flate2::write::MultiGzDecoder;
 use http_body_util::BodyExt;
 use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::BucketName;
+use kvdb_core::text::{BYTE_ORDER_MARK, without_bom};
 
 use crate::server::admission::Admission;
 
@@ -138,9 +139,8 @@ impl Chunks {
 
 /// The first byte behind a byte order mark and blanks.
 fn first_of(text: &[u8]) -> Option<u8> {
-    let mark = "\u{feff}".as_bytes();
     // A part of the mark waits for the rest.
-    let text = if mark.starts_with(text) { &[] } else { text.strip_prefix(mark).unwrap_or(text) };
+    let text = if BYTE_ORDER_MARK.as_bytes().starts_with(text) { &[] } else { without_bom(text) };
     text.iter().find(|byte| !byte.is_ascii_whitespace()).copied()
 }
 

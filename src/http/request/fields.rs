@@ -9,13 +9,14 @@ use bytes::Bytes;
 use kvdb_core::api::paths::CREDENTIALS;
 use kvdb_core::api::schema;
 use kvdb_core::error::{Error, Result};
+use kvdb_core::text::without_bom;
 use schemars::JsonSchema;
 use serde_json::Value;
 
 use super::head::RequestHead;
 use super::names::{Ignored, Others};
 use super::query::Query;
-use super::text::{is_off, is_on, parse_whole, without_bom};
+use super::text::{is_off, is_on, parse_whole};
 
 /// The text of each field by name; `null` in JSON is the empty text.
 #[derive(Clone, Default)]

@@ -30,22 +30,12 @@ pub(crate) fn read_idempotency_key(
         (Some(key), None) => {
             let credential =
                 if head.site.is_some() { Credential::NONE } else { head.credential()? };
-            let keyed = |path: &str, parts| {
-                let digest = digest_request(head, path, body, parts);
-                IdempotencyKey::new(key.as_bytes(), digest, &credential)
-            };
             // A proxy may normalize the path, and a browser draws a new boundary for each attempt.
             let path = head.site.as_ref().map(|_| normalize_path(&head.path));
             let (path, parts) =
                 (path.as_deref().unwrap_or(&head.path), multipart_parts(head, body));
-            let mut key = keyed(path, parts.as_deref())?;
-            // 0.4 digests the path as it came, and earlier releases also the body.
-            if path != head.path {
-                key = key.or_earlier(keyed(&head.path, parts.as_deref())?);
-            }
-            if parts.is_some() {
-                key = key.or_earlier(keyed(&head.path, None)?);
-            }
+            let digest = digest_request(head, path, body, parts.as_deref());
+            let key = IdempotencyKey::new(key.as_bytes(), digest, &credential)?;
             Ok(Some(key.with_retention(read_retention(head, u64::MAX)?)))
         }
     }

@@ -119,31 +119,15 @@ pub(crate) fn percent_decode(text: &str) -> Result<Bytes> {
 }
 
 fn decoded(text: &str) -> Result<Cow<'_, [u8]>> {
-    if !text.contains('%') {
-        return Ok(text.as_bytes().into());
-    }
-    let mut decoded = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let Some((&byte, after)) = rest.split_first() {
-        rest = after;
-        if byte != b'%' {
-            decoded.push(byte);
-            continue;
+    let is_escape = |after: &str| {
+        after.as_bytes().get(..2).is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
+    };
+    match text.split('%').skip(1).all(is_escape) {
+        true => Ok(percent_encoding::percent_decode_str(text).into()),
+        false => {
+            Err(Error::invalid("in a path, `%` is followed by two hex digits: write `%25` for `%`"))
         }
-        let (value, after) = hex_pair(rest).ok_or_else(|| {
-            Error::invalid("in a path, `%` is followed by two hex digits: write `%25` for `%`")
-        })?;
-        decoded.push(value);
-        rest = after;
     }
-    Ok(decoded.into())
-}
-
-fn hex_pair(bytes: &[u8]) -> Option<(u8, &[u8])> {
-    let (&[high, low], rest) = bytes.split_first_chunk()?;
-    let digit = |byte: u8| char::from(byte).to_digit(16);
-    let value = digit(high)? * 16 + digit(low)?;
-    Some((u8::try_from(value).ok()?, rest))
 }
 
 #[cfg(test)]

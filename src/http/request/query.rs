@@ -11,12 +11,13 @@ use kvdb_core::encoding;
 use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::file::BINARY;
 use kvdb_core::kv::record::is_media_type;
+use kvdb_core::text::without_bom;
 use kvdb_engine::script::{Field, REMOTE_ADDR, Upload};
 use multer::Multipart;
 use smallvec::SmallVec;
 use smol_str::SmolStr;
 
-use super::text::{is_off, parse_whole, without_bom};
+use super::text::{is_off, parse_whole};
 
 /// Maximum fields of a form.
 const FORM_FIELDS_MAX: usize = 1000;

@@ -1,10 +1,4 @@
-//! Text as clients write it: Python sends `False`, JSON libraries send `60.0` for 60, and editors put a byte
-//! order mark before a file.
-
-/// Returns the text behind its byte order mark, if it has one.
-pub(crate) fn without_bom(text: &[u8]) -> &[u8] {
-    text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text)
-}
+//! Text as clients write it: Python sends `False`, and JSON libraries send `60.0` for 60.
 
 /// Returns true if a flag with this text is off.
 pub(crate) fn is_off(flag: &[u8]) -> bool {

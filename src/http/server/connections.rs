@@ -57,9 +57,6 @@ use crate::request::websocket::{Held, Upgrade};
 use crate::response::failure::error_response;
 use crate::response::{add_common_headers, with_applied};
 
-/// Released log filters name these targets.
-const LOG: &str = "kvdb::http::server::connections";
-const SERVE_LOG: &str = "kvdb::http::serve";
 /// Minimum default of `--watches-max`. Over HTTP/2, many watches share a connection.
 const WATCHES_MIN: usize = 2048;
 /// Default of `--watches-max`, if the process may have enough files open.
@@ -136,7 +133,6 @@ pub(crate) fn watches_max(option: Option<usize>) -> usize {
     let connections = Limits::new(open_files_max(), wanted).connections as usize;
     if connections <= wanted && option.is_some() {
         tracing::warn!(
-            target: LOG,
             connections,
             "--watches-max allows watches to take all connections: raise the limit on open files"
         );
@@ -170,7 +166,7 @@ async fn serve_within<A, F>(
 {
     // The runtime has chosen a number that a few hundred clients exceed.
     if let Err(error) = SockRef::from(&listener).listen(UNACCEPTED_MAX) {
-        tracing::debug!(target: LOG, %error, "bursts of new connections may be delayed");
+        tracing::debug!(%error, "bursts of new connections may be delayed");
     }
     let builder = Arc::new(builder());
     let (slots, reserve) = (Slots::new(limits.connections as usize), Slots::new(RESERVE_MAX));
@@ -219,7 +215,8 @@ async fn serve_within<A, F>(
     // Each connection returns its permit when it ends.
     let ended = slots.permits.acquire_many(limits.connections);
     if timeout(limits.finish_time, ended).await.is_err() {
-        tracing::warn!(target: SERVE_LOG, seconds = limits.finish_time.as_secs(),
+        tracing::warn!(
+            seconds = limits.finish_time.as_secs(),
             "connections were cut that did not end"
         );
     }
@@ -288,7 +285,7 @@ async fn accept(listener: &TcpListener) -> Option<(TcpStream, SocketAddr)> {
         Err(error) => {
             metrics::count_accept_error();
             if !is_clients_fault(&error) {
-                tracing::warn!(target: SERVE_LOG, %error, "cannot accept a connection");
+                tracing::warn!(%error, "cannot accept a connection");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
             None
@@ -373,7 +370,7 @@ where
             }
             // The client has the reason too.
             Err(why) => {
-                tracing::debug!(target: LOG, why, peer = %self.peer, "a client's TLS handshake failed")
+                tracing::debug!(why, peer = %self.peer, "a client's TLS handshake failed")
             }
         }
     }
@@ -415,7 +412,7 @@ where
             tokio::select! {
                 () = first_request_timeout(&requests) => End::Silent,
                 () = unsent.stalled(self.limits.unsent_time) => {
-                    tracing::debug!(target: LOG, peer = %self.peer, "cutting off a client that takes no answer");
+                    tracing::debug!(peer = %self.peer, "cutting off a client that takes no answer");
                     End::CutOff
                 }
                 _ = open.changed() => End::Shutdown,
@@ -429,7 +426,7 @@ where
             Some(end) = end.next() => end,
             ended = &mut connection => {
                 if let Err(error) = ended {
-                    tracing::debug!(target: LOG, error, peer = %self.peer, "a connection broke off");
+                    tracing::debug!(error, peer = %self.peer, "a connection broke off");
                 }
                 return;
             }
@@ -478,7 +475,7 @@ fn set_options(stream: &TcpStream) {
     // Without this, an answer to a machine that is gone is repeated for a quarter of an hour.
     let vanished = kvdb_replica::platform::set_tcp_user_timeout(stream, WRITE_TIME);
     if let Err(error) = stream.set_nodelay(true).and(vanished) {
-        tracing::debug!(target: LOG, %error, "options of a connection");
+        tracing::debug!(%error, "options of a connection");
     }
 }
 

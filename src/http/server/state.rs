@@ -84,7 +84,7 @@ impl ServerState {
     ) -> Self {
         let of_bucket =
             config.bucket_watches_max.unwrap_or(watches_max - watches_max / 4).min(watches_max);
-        tracing::info!(target: "kvdb::http::server::state", watches_max, bucket_watches_max = of_bucket, "watch limits");
+        tracing::info!(watches_max, bucket_watches_max = of_bucket, "watch limits");
         ServerState {
             node,
             value_bytes_max: config.value_bytes_max,

@@ -117,7 +117,13 @@ async fn no_endpoint_serves_a_bucket_in_any_other_state() {
         steps.edge.send("POST /", &[FORM, apps::OWNER], "id=b&secret_key=s").await.status,
         201
     );
-    steps.run(Step::Restore { id: 1, epoch: 0 }).await;
+    steps
+        .run(Step::RestoreTo {
+            id: 1,
+            epoch: 0,
+            point: kvdb_core::kv::placement::Point { revision: 1, digest: 0 },
+        })
+        .await;
     assert_eq!(steps.edge.send("GET /b/k", &[apps::OWNER], "").await.status, 503);
 }
 
@@ -129,7 +135,13 @@ async fn the_public_status_names_only_a_bucket_that_needs_a_key() {
     assert!(status().await.contains("kvdb bucket move NAME --to http://127.0.0.1:1"));
     steps.run(Step::Reopen(steps.of.clone())).await;
     steps.edge.send("PATCH /b", &[FORM, apps::OWNER], "read_key=r&write_key=w").await;
-    steps.run(Step::Restore { id: 1, epoch: 1 }).await;
+    steps
+        .run(Step::RestoreTo {
+            id: 1,
+            epoch: 1,
+            point: kvdb_core::kv::placement::Point { revision: 1, digest: 0 },
+        })
+        .await;
     assert!(status().await.contains("kvdb restore --from STORE --bucket b --in-place"));
 }
 

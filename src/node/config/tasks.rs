@@ -105,7 +105,7 @@ impl Intervals {
         };
         text.split_terminator(',').map(parse).collect::<Option<_>>().map(Intervals).ok_or_else(
             || {
-                // The other names are for tests. They are released, so they stay valid.
+                // The other names are for tests. 
                 Error::invalid(
                     "--task-intervals: write TASK=DURATION, as in backup=10s. The tasks are backup, backup-verify, backup-prune",
                 )

@@ -182,7 +182,7 @@ impl Readers {
                 Ok(vm) => empty.insert(vm),
                 // The dropped reply tells the caller.
                 Err(error) => {
-                    tracing::error!(target: "kvdb::executor::readers", %error, "no script machine");
+                    tracing::error!(%error, "no script machine");
                     return true;
                 }
             },

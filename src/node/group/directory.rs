@@ -21,20 +21,12 @@ impl Group {
         let mut answer = self
             .run(DIRECTORY, BucketRequest::CreateBucket(name, policy.into()), idempotency_key)
             .await?;
-        let name = BucketName::parse(&String::from_utf8_lossy(&answer.body))?;
-        let created = self.local_meta(&name)?;
         if answer.idempotency_replayed {
+            let created =
+                self.local_meta(&BucketName::parse(&String::from_utf8_lossy(&answer.body))?)?;
             // The first revision is the bucket's number, which is known only once the creation is applied.
             answer.revision =
                 created.as_ref().map_or(0, |(id, meta)| id.0.max(meta.placement().history_start));
-        }
-        // Older commands assume that a bucket starts at the log's index or at the directory's revision.
-        let directory = store::meta(&self.0.state.latest(), DIRECTORY)?.unwrap_or_default();
-        if let Some((id, _)) =
-            created.filter(|(id, _)| answer.revision > id.0.max(directory.revision))
-        {
-            // The bucket exists, so its creation must not be reported as failed.
-            _ = self.run(id, BucketRequest::RecordRevision, None).await;
         }
         Ok(answer)
     }

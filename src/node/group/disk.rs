@@ -31,7 +31,6 @@ use super::Group;
 use super::runner::Next;
 use crate::config::Config;
 
-const LOG: &str = "kvdb::group::disk";
 /// Asks a voter for its share.
 pub const DISK: &str = "/peer/disk";
 /// The share from which on a node has space.
@@ -209,7 +208,7 @@ impl Group {
         match tokio::task::spawn_blocking(move || group.look_at_disk()).await {
             Ok(Ok(space)) => self.note_space(space),
             Ok(Err(error)) => {
-                tracing::warn!(target: LOG, %error, "the space on the disk is not known")
+                tracing::warn!(%error, "the space on the disk is not known")
             }
             // The runtime ends.
             Err(_) => {}
@@ -225,11 +224,11 @@ impl Group {
         let step = (reserve / COMPACTION_SHARE).max(COMPACTION_MIN);
         // An error comes from a full disk. The next look tries again.
         if let Err(error) = self.0.state.limit_compactions(is_near.then_some(step), space.free) {
-            tracing::debug!(target: LOG, %error, "files are still merged in large steps");
+            tracing::debug!(%error, "files are still merged in large steps");
         }
         // Only the leader, whose reads delay a bucket's writes, spends memory on rows that nobody has read yet.
         if let Err(error) = self.0.state.keep_cache_warm(self.leads()) {
-            tracing::debug!(target: LOG, %error, "the cache keeps its setting");
+            tracing::debug!(%error, "the cache keeps its setting");
         }
         Ok(space)
     }
@@ -242,12 +241,11 @@ impl Group {
         let reserve = self.0.disk.reserve;
         match (before < ENOUGH, now < ENOUGH) {
             (false, true) => tracing::warn!(
-                target: LOG,
                 free,
                 reserve,
                 "the disk is nearly full: delete keys or other files, or enlarge it"
             ),
-            (true, false) => tracing::info!(target: LOG, free, reserve, "the disk has space again"),
+            (true, false) => tracing::info!(free, reserve, "the disk has space again"),
             _ => {}
         }
         if now < LOW || before < LOW {
@@ -307,22 +305,11 @@ impl Group {
         others.extend(said.into_iter().flatten().map(|(id, share)| (id, (share, now))));
     }
 
-    /// Returns true if a member responds that it has less space than its reserve.
-    pub async fn has_full_disk(&self, member: &MemberInfo) -> bool {
-        self.space_of(member).await.is_some_and(|(_, share)| share < ENOUGH)
-    }
-
     async fn space_of(&self, voter: &MemberInfo) -> Option<(NodeId, u64)> {
         let peers = &self.0.host.peers;
-        let ask = async {
-            match peers.request_member::<_, u64>(voter, DISK, &()).await {
-                Ok(share) => Some(share),
-                // Version 0.1 does not know the question. It counts as having space if it is there.
-                Err(_) => peers.version_of_member(voter).await.ok().map(|_| ENOUGH),
-            }
-        };
+        let ask = peers.request_member::<_, u64>(voter, DISK, &());
         let share =
-            tokio::time::timeout(self.0.raft.with_distance(ASK_TIMEOUT), ask).await.ok()??;
+            tokio::time::timeout(self.0.raft.with_distance(ASK_TIMEOUT), ask).await.ok()?.ok()?;
         Some((voter.id, share))
     }
 
@@ -349,10 +336,10 @@ impl Group {
         .await
         {
             Ok(Ok(())) => {
-                tracing::info!(target: LOG, to, "handed over leadership to a node with space")
+                tracing::info!(to, "handed over leadership to a node with space")
             }
             _ => {
-                tracing::warn!(target: LOG, to, "could not hand over leadership to a node with space yet")
+                tracing::warn!(to, "could not hand over leadership to a node with space yet")
             }
         }
     }
@@ -366,7 +353,7 @@ impl Group {
         let (state, begun) = (self.0.state.clone(), Instant::now());
         match tokio::task::spawn_blocking(move || state.compact()).await {
             Ok(Err(error)) => {
-                tracing::warn!(target: LOG, %error, "the space of deleted rows is not free yet");
+                tracing::warn!(%error, "the space of deleted rows is not free yet");
                 return Next::NotBefore(COMPACT_RETRY.max(begun.elapsed() * COMPACT_PAUSE));
             }
             _ => *compacted = applied,

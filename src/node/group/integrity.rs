@@ -90,7 +90,7 @@ impl Group {
             if let Err(error) = self.check(marked, Arc::clone(&stop.0)).await
                 && !self.0.host.is_shutting_down()
             {
-                tracing::warn!(target: "kvdb::group::integrity", %error, "the data could not be checked");
+                tracing::warn!(%error, "the data could not be checked");
                 // The check would otherwise seem to be running for ever.
                 self.0.check.send_replace(None);
                 self.0.host.stop_if_corrupt(&error);
@@ -152,7 +152,7 @@ fn find_mismatch(view: &PacedView<'_>) -> Result<String> {
         }
         // The digest matches, so every node has the same rows: a new copy would not help.
         if let Some(problem) = jobs::find_inconsistency(view, id)? {
-            tracing::error!(target: "kvdb::group::integrity", bucket = id.0, problem, "the jobs of a bucket are inconsistent");
+            tracing::error!(bucket = id.0, problem, "the jobs of a bucket are inconsistent");
         }
     }
     Ok(String::new())

@@ -46,7 +46,7 @@ impl Group {
             let build = move || state.build_filter(&stopped);
             match async { spawn_low_priority("filter", build)?.await? }.await {
                 Ok(is_built) => {
-                    tracing::debug!(target: "kvdb::group::upkeep", is_built, "a filter of absent rows was due")
+                    tracing::debug!(is_built, "a filter of absent rows was due")
                 }
                 Err(error) => self.0.host.stop_if_corrupt(&error),
             }

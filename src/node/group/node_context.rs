@@ -62,7 +62,7 @@ impl NodeContext {
     pub fn fail(&self, reason: &str) {
         if !self.is_shutting_down() {
             let reason = kvdb_replica::storage::with_real_paths(reason);
-            tracing::error!(target: "kvdb::node::start", reason, "this node cannot go on");
+            tracing::error!(reason, "this node cannot go on");
             self.failure.send_replace(Some(reason));
         }
     }
@@ -74,7 +74,7 @@ impl NodeContext {
         match error {
             Error::Corrupt { what: DAMAGED, .. } => self.fail(&error.to_string()),
             Error::Corrupt { .. } | Error::Io(_) | Error::Internal(_) => {
-                tracing::error!(target: "kvdb::node::start", %error, "a call failed");
+                tracing::error!(%error, "a call failed");
             }
             _ => {}
         }

@@ -13,7 +13,6 @@ use tokio::sync::SetOnce;
 use super::Group;
 use super::runner::Next;
 
-const LOG: &str = "kvdb::group::quarantine";
 /// A check of the files is followed by a pause of this many times its duration, up to the maximum.
 const PAUSE_FACTOR: u32 = 50;
 const PAUSE_MAX: Duration = Duration::from_secs(5);
@@ -110,7 +109,7 @@ impl Group {
             self.set_corruption(Some(why.clone()));
             current.replace(reason)
         };
-        tracing::error!(target: LOG, why, "this node is quarantined");
+        tracing::error!(why, "this node is quarantined");
         if before.is_some() {
             return;
         }
@@ -122,7 +121,7 @@ impl Group {
         let rescued = match tokio::task::spawn_blocking(replay).await {
             Ok(Ok(rescued)) => Some(rescued),
             Ok(Err(error)) => {
-                tracing::warn!(target: LOG, %error, "exports will lack the end of the log");
+                tracing::warn!(%error, "exports will lack the end of the log");
                 None
             }
             // The runtime ends.

@@ -315,11 +315,7 @@ impl Group {
             }
             Err(Error::Forbidden(reason)) => {
                 if !self.0.removed.swap(true, Ordering::Relaxed) {
-                    tracing::warn!(
-                        target: "kvdb::node::read",
-                        reason,
-                        "the leader does not take this node for a member"
-                    );
+                    tracing::warn!(reason, "the leader does not take this node for a member");
                     self.0.raft.feed().interrupt();
                 }
                 Err(Error::NoLeader(reason))

@@ -1,10 +1,14 @@
 //! Decides when this node may serve as the leader.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use kvdb_core::clock::{Skew, is_skewed};
-use kvdb_core::error::Result;
+use kvdb_core::clock::{ClockAndRandom, Skew, is_skewed};
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::{Command, CommandId, DIRECTORY, Effect, Row, Write, store};
+use kvdb_core::version::FLOOR;
 use kvdb_replica::raft::{Leadership, RaftGroup};
+use kvdb_replica::storage::State;
 use tokio::sync::watch;
 
 use super::Group;
@@ -21,7 +25,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 /// Time without a commit, while entries wait, after which a leader reports that it takes no writes.
 const STALLED_AFTER: Duration = Duration::from_secs(3);
 
-/// The reason why a leader with a quorum accepts no writes. Other nodes recognize it, also from older leaders.
+/// The reason why a leader with a quorum accepts no writes. Other nodes recognize this text.
 pub const DISKS_FULL: &str = "the disks of a majority are nearly full: free space on them";
 
 /// The reason why the cluster takes no writes.
@@ -36,7 +40,7 @@ pub enum NoWrites {
 }
 
 impl NoWrites {
-    /// Reads the reason from a leader's report, which has it as text in every release.
+    /// Reads the reason from a leader's report, which has it as text.
     pub fn of_report(text: String) -> Self {
         if text == DISKS_FULL { NoWrites::DisksFull } else { NoWrites::Other(text) }
     }
@@ -137,9 +141,11 @@ impl Signs {
 }
 
 /// Keeps `ready` at the term in which this node leads and may serve: from when it has applied everything before
-/// its own first entry, for as long as a quorum answers it and its clock and its data are good.
+/// its own first entry and the cluster version has reached the floor, for as long as a quorum answers it and its clock and its data are good.
 pub(super) async fn keep_ready_term(
     raft: RaftGroup,
+    state: Arc<State>,
+    clock: Arc<ClockAndRandom>,
     mut signs: Signs,
     ready: watch::Sender<Option<u64>>,
 ) {
@@ -149,16 +155,18 @@ pub(super) async fn keep_ready_term(
         ready.send_replace(None);
         if own_term.is_some() && signs.are_good() {
             let (caught_up, ()) = tokio::join!(catch_up(&raft), clocks_known(&mut signs.skew));
+            let caught_up = match caught_up {
+                Ok(term) if signs.are_good() => {
+                    reach_floor(&raft, &state, term, clock.now_ms()).await.map(|()| term)
+                }
+                other => other,
+            };
             match caught_up {
                 Ok(term) if leadership.borrow().own_term == Some(term) && signs.are_good() => {
-                    tracing::info!(target: "kvdb::node::start", term, "leading");
+                    tracing::info!(term, "leading");
                     ready.send_replace(Some(term));
                     if let Some(why) = signs.until_unfit(&raft, &mut leadership).await {
-                        tracing::warn!(
-                            target: "kvdb::node::start",
-                            term,
-                            "{why}: this leader can commit nothing"
-                        );
+                        tracing::warn!(term, "{why}: this leader can commit nothing");
                         continue;
                     }
                 }
@@ -198,4 +206,31 @@ async fn catch_up(raft: &RaftGroup) -> Result<u64> {
     let (index, term) = raft.read_index().await?;
     raft.wait_applied(index).await?;
     Ok(term)
+}
+
+/// Raises the cluster version to the floor, unless it is there. The executor serves only a ready leader, so this appends the command
+/// itself. It needs a majority and no more, and not even space for writes: a cluster that waited for those could not be repaired.
+async fn reach_floor(raft: &RaftGroup, state: &State, term: u64, now: u64) -> Result<()> {
+    let is_reached = || store::cluster_version(&state.latest()).map(|version| version >= FLOOR);
+    if is_reached()? {
+        return Ok(());
+    }
+    tracing::info!(to = FLOOR, "raising the cluster version");
+    let directory = store::meta(&state.latest(), DIRECTORY)?.unwrap_or_default();
+    let row = Write { row: Row::cluster_version(), value: Some(FLOOR.to_string().into()) };
+    let command = Command {
+        bucket: DIRECTORY,
+        prev: directory.head,
+        // The executor counts from 1.
+        id: CommandId { term, seq: 0 },
+        now,
+        seed: 0,
+        replaced: None,
+        effect: Effect::Write(vec![row]),
+    };
+    raft.append_command(&command).await?;
+    match is_reached()? {
+        true => Ok(()),
+        false => Err(Error::NotLeader { leader: None }),
+    }
 }

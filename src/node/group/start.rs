@@ -56,7 +56,8 @@ impl Group {
         let quorum_age_max = Duration::from_millis(config.election_ms * QUORUM_AGE_MAX);
         let signs =
             Signs { quorum_age_max, skew: host.skew.subscribe(), damage: damage.subscribe() };
-        host.clients.spawn(keep_ready_term(raft.clone(), signs, ready));
+        let clock = Arc::clone(&host.clock);
+        host.clients.spawn(keep_ready_term(raft.clone(), Arc::clone(&state), clock, signs, ready));
         let script_stats = Arc::new(Stats::new(Duration::from_millis(config.script_slow_ms)));
         let sender = Arc::new(Sender::new(config, raft.clone())?);
         let own_fetcher = || Arc::clone(&sender).fetcher(Arc::clone(&host.clock));
@@ -225,7 +226,6 @@ fn open_log(data: &DataDir, state: &State, identity: &Identity) -> Result<LogSto
 fn open_state(config: &Config, data: &DataDir) -> Result<State> {
     let memory_bytes = config.state_memory_bytes();
     tracing::info!(
-        target: "kvdb::group::start",
         state_memory_bytes = memory_bytes,
         available_memory_bytes = available_memory(),
         "opening the state"

@@ -74,7 +74,7 @@ impl Group {
             let group = self.clone();
             let due = tokio::task::spawn_blocking(move || group.take_due()).await;
             if let Err(error) = &due {
-                tracing::error!(target: "kvdb::node::upkeep", %error, "a sweep failed");
+                tracing::error!(%error, "a sweep failed");
             }
             Some((stream::iter(due.unwrap_or_default()), false))
         });

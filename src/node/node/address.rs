@@ -17,7 +17,6 @@ use super::join::{hello, peer};
 use super::peer_messages::{Hello, MOVED};
 use crate::group::Next;
 
-const LOG: &str = "kvdb::node::address";
 /// Rounds after which the others should know the new addresses.
 const ROUNDS_MAX: u32 = 25;
 /// Time for a member to respond at its old address, if it still runs there.
@@ -39,17 +38,17 @@ pub(super) async fn announce(node: &Node, Announced { rounds, warned }: &mut Ann
         Some(hello) => {
             let (peer_addr, url) = (&hello.peer_addr, &hello.url);
             if *rounds == 0 {
-                tracing::info!(target: LOG, peer_addr, url, "this node has moved: telling the others");
+                tracing::info!(peer_addr, url, "this node has moved: telling the others");
             }
             *rounds += 1;
             if let Err(why) = tell(node, &hello, &node.0.join).await
                 && *rounds == ROUNDS_MAX
             {
-                tracing::warn!(target: LOG, peer_addr, url, %why, "the members keep this node's old addresses");
+                tracing::warn!(peer_addr, url, %why, "the members keep this node's old addresses");
             }
         }
         None if *rounds > 0 => {
-            tracing::info!(target: LOG, "the members know this node's new addresses");
+            tracing::info!("the members know this node's new addresses");
             *rounds = 0;
         }
         // The members may have taken the address of a copy of this node, which its own log does not show.
@@ -67,7 +66,6 @@ pub(super) async fn announce(node: &Node, Announced { rounds, warned }: &mut Ann
                 && !*warned
             {
                 tracing::warn!(
-                    target: LOG,
                     other,
                     "another node has this node's URL, and clients are redirected there: check --advertise"
                 );

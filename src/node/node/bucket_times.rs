@@ -8,7 +8,6 @@ use kvdb_core::api::maintenance::{TimeReset, TimeResets};
 use kvdb_core::api::time::show;
 use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::{BucketId, BucketMeta, store};
-use kvdb_core::version;
 use kvdb_engine::eval::{BucketRequest, Maintenance, StepResult};
 
 use super::Node;
@@ -54,7 +53,7 @@ impl Node {
             if self.warn(WarningKind::TimeAhead, message)
                 && let Some(latest) = latest
             {
-                tracing::warn!(target: "kvdb::node::warnings", bucket = &*latest.name, "this bucket's time is ahead of the clock");
+                tracing::warn!(bucket = &*latest.name, "this bucket's time is ahead of the clock");
             }
         }
         Next::NotBefore(begun.elapsed() * SCAN_PAUSE)
@@ -63,7 +62,6 @@ impl Node {
     /// Returns buckets to the present; only on the leader.
     pub async fn reset_times(&self) -> Result<TimeResets> {
         self.group().linearizable_view().await?;
-        version::require(version::TIME_RESETS, self.cluster_version())?;
         let has_step = |id| {
             self.report_of(id).is_some_and(|about| {
                 about.condition.warnings.contains_key(WarningKind::ClockStep.name())

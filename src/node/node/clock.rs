@@ -16,7 +16,6 @@ use super::clock_step::{LargeSteps, Readings};
 use super::peer_messages::CLOCK;
 use crate::group::Next;
 
-const LOG: &str = "kvdb::node::clock";
 /// Time for a voter to take leadership over.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time for a voter's answer. The answer may be wrong by half of the time that it took.
@@ -30,15 +29,6 @@ impl Node {
     /// The node's clock.
     pub(super) fn clock(&self) -> &Clock {
         self.0.host.clock.clock()
-    }
-
-    /// Returns true if this node's clock is good, and that of a member is too far from the voters' median.
-    pub(super) async fn has_wrong_clock(&self, member: &MemberInfo) -> bool {
-        let Some((_, other)) = poll(self, member).await else { return false };
-        let (own, monotonic) = self.clock().read();
-        let skew = self.clock_skew();
-        let median = own.from(monotonic).time.saturating_sub(skew.offset_ms);
-        !skew.is_skewed && apart(other.time, median) > self.0.clock_skew_max_ms
     }
 
     /// Returns true if a bucket was last written between this node's time and that of its wall clock. The last hour before its time
@@ -154,7 +144,7 @@ impl Rounds {
             let withdrawn =
                 tokio::time::timeout(RECORD_TIMEOUT, node.group().set_clock_doubt(false));
             if matches!(withdrawn.await, Ok(Ok(()))) {
-                tracing::info!(target: LOG, "the wall clock is right again");
+                tracing::info!("the wall clock is right again");
             }
         }
     }
@@ -166,10 +156,9 @@ impl Rounds {
         if follow {
             node.clock().follow();
             self.large_steps.note_followed(suspended_ms());
-            tracing::warn!(target: LOG, by_ms, "the wall clock has stepped, and is followed");
+            tracing::warn!(by_ms, "the wall clock has stepped, and is followed");
         } else if own.stepped() && !self.stepped {
             tracing::warn!(
-                target: LOG,
                 by_ms,
                 "the wall clock has stepped: not followed until a majority agrees"
             );
@@ -189,10 +178,10 @@ impl Rounds {
         match tokio::time::timeout(node.group().raft().with_distance(HANDOVER_TIMEOUT), moved).await
         {
             Ok(Ok(())) => {
-                tracing::info!(target: LOG, to, "handed over leadership to a better clock")
+                tracing::info!(to, "handed over leadership to a better clock")
             }
             _ => {
-                tracing::warn!(target: LOG, to, "could not hand over leadership to a better clock yet")
+                tracing::warn!(to, "could not hand over leadership to a better clock yet")
             }
         }
     }
@@ -215,12 +204,11 @@ fn tell(node: &Node, skew: Option<Skew>) {
     let offset_ms = skew.unwrap_or_default().offset_ms;
     match (was_skewed, is_skewed(skew)) {
         (false, true) => tracing::error!(
-            target: LOG,
             offset_ms,
             "this node's clock is too far from the others': set it right, it stamps no commands"
         ),
         (true, false) => {
-            tracing::info!(target: LOG, offset_ms, "this node's clock counts as good again")
+            tracing::info!(offset_ms, "this node's clock counts as good again")
         }
         _ => {}
     }

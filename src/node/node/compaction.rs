@@ -21,7 +21,6 @@ const POLL: Duration = Duration::from_millis(200);
 const READERS: &str = "an export, a backup, a scrub or a snapshot that still reads old values";
 const BASE: &str = "an unfinished base of the backup, which has old values: repair --backup-to, or use --ignore-backup";
 const BACKUP: &str = "the backup to copy the log: run `kvdb backup create` now, or repair --backup-to, or use --ignore-backup";
-const UNCLEANED: &str = "All else is erased. A leader needs release 0.9 or later for this";
 
 /// Other work that a compaction waits for.
 struct Pending {
@@ -49,7 +48,7 @@ impl Node {
                     .request_member::<_, ()>(&member, COMPACT, &(index, options))
                     .await;
                 begun.map_err(|error| {
-                    tracing::warn!(target: "kvdb::node::compaction", node = id, %error, "a member cannot compact");
+                    tracing::warn!(node = id, %error, "a member cannot compact");
                     Error::Conflict(format!(
                         "node {id} cannot compact: start, upgrade or remove it, and run the command again"
                     ))
@@ -70,7 +69,7 @@ impl Node {
         let work = async move {
             let failure =
                 run.erase(options).await.err().map(|error| with_real_paths(&error.to_string()));
-            tracing::info!(target: "kvdb::node::compaction", index, failure, "a compaction has ended");
+            tracing::info!(index, failure, "a compaction has ended");
             run.report(None, failure)
         };
         is_newest.then(|| self.0.host.clients.spawn(work));
@@ -90,7 +89,7 @@ impl Run {
             return Err(Error::Conflict("it is quarantined: replace it".to_owned()));
         }
         self.wait_for_expiry().await?;
-        // An older leader cannot do this, and all other values must go nevertheless.
+        // Even if the leader fails in this, all other values must go.
         let cleaned = self.clean_counted_indexes().await;
         self.wait_for_dropped_indexes().await?;
         // The commands of those steps name the rows that they remove, so the end of the log is taken after them.
@@ -103,7 +102,7 @@ impl Run {
         self.delete_old_files(segments, last, ignore_backup).await?;
         cleaned.map_err(|error| {
             Error::Conflict(format!(
-                "the leader has not cleaned a counted index: {error}. {UNCLEANED}"
+                "the leader has not cleaned a counted index: {error}. All else is erased: run this command again"
             ))
         })
     }

@@ -10,7 +10,6 @@ use super::Node;
 use super::members::{SILENCE_MAX, poll_all};
 use crate::group::Next;
 
-const LOG: &str = "kvdb::node::events";
 /// Time between two polls while nothing can be written.
 const SOON: Duration = Duration::from_millis(250);
 /// Time without a quorum after which that is logged: an election takes less.
@@ -55,7 +54,7 @@ impl Events {
             self.has_worked = true;
             self.lost_at = None;
             if std::mem::take(&mut self.is_lost) {
-                tracing::info!(target: LOG, "the cluster takes writes again");
+                tracing::info!("the cluster takes writes again");
             }
             return;
         };
@@ -66,7 +65,7 @@ impl Events {
         }
         // A leader has logged it when it stopped serving.
         if !node.group().leads() || node.group().check_leader().is_ok() {
-            tracing::warn!(target: LOG, why, "nothing can be written");
+            tracing::warn!(why, "nothing can be written");
         }
     }
 
@@ -80,9 +79,9 @@ impl Events {
             let (id, peer_addr) = (member.id, &member.peer.peer_addr);
             let is_silent = id != own_id && node.silence_at_least(id) > SILENCE_MAX;
             if is_silent && self.silent.insert(id) {
-                tracing::warn!(target: LOG, node = id, peer_addr, "a member is silent");
+                tracing::warn!(node = id, peer_addr, "a member is silent");
             } else if !is_silent && self.silent.remove(&id) {
-                tracing::info!(target: LOG, node = id, peer_addr, "a member answers again");
+                tracing::info!(node = id, peer_addr, "a member answers again");
             }
         }
     }

@@ -133,9 +133,7 @@ impl Node {
     /// Lets the others elect a leader, if they can and no large entry is on its way to them. Returns true if so.
     async fn resign(&self, voters: &mut [Voter]) -> bool {
         let (raft, status) = (self.group().raft(), self.group().raft().status());
-        // A release before 0.8 does not say whether it receives anything.
-        let receives =
-            |voter: &Voter| !voter.is_silent && voter.condition.is_receiving != Some(false);
+        let receives = |voter: &Voter| !voter.is_silent && voter.condition.is_receiving;
         if status.committed_index == status.applied_index && voters.iter().any(receives) {
             return false;
         }
@@ -146,7 +144,10 @@ impl Node {
             .rev()
             .max_by_key(|id| raft.acknowledged_by(*id));
         let Some(to) = best else { return false };
-        tracing::warn!(target: "kvdb::node::handover", to, "this leader completes no writes, and resigns: check its disk, its inodes and its network's MTU");
+        tracing::warn!(
+            to,
+            "this leader completes no writes, and resigns: check its disk, its inodes and its network's MTU"
+        );
         raft.resign(to).await.is_ok()
     }
 
@@ -190,9 +191,9 @@ impl Node {
                 raft.transfer_leader(to),
             );
             if matches!(moved.await, Ok(Ok(()))) {
-                return tracing::info!(target: "kvdb::node::start", to, ?reason, "handed over leadership");
+                return tracing::info!(to, ?reason, "handed over leadership");
             }
-            tracing::warn!(target: "kvdb::node::handover", to, ?reason, "could not hand over leadership");
+            tracing::warn!(to, ?reason, "could not hand over leadership");
         }
     }
 }

@@ -16,7 +16,6 @@ use super::Node;
 use super::peer_messages::About;
 use crate::group::{Check, Next};
 
-const LOG: &str = "kvdb::node::integrity";
 /// Time from the start of a node to the first check that it begins as the leader.
 const FIRST_AFTER: Duration = Duration::from_secs(600);
 /// Maximum wait for the result of a voter that does not count its rows.
@@ -125,7 +124,7 @@ impl Node {
             () = self.stopping() => return,
         };
         if let Err(error) = self.0.stored_identity.data.set_divergence(Some(&evidence)) {
-            tracing::error!(target: LOG, %error, "a restart will forget that this node has another history");
+            tracing::error!(%error, "a restart will forget that this node has another history");
         }
         self.group().quarantine_diverged(&evidence).await;
     }
@@ -154,7 +153,7 @@ impl Node {
         let state = match judge(own, &voters) {
             Verdict::Open => return self.give_up_waiting(&check, &answers),
             Verdict::Sound => {
-                tracing::info!(target: LOG, index = check.index, "the data is sound");
+                tracing::info!(index = check.index, "the data is sound");
                 DataState::Sound
             }
             Verdict::Damaged(why) => {
@@ -163,7 +162,6 @@ impl Node {
             }
             Verdict::Unclear => {
                 tracing::error!(
-                    target: LOG,
                     index = check.index,
                     mismatch,
                     "the data of the nodes differs, and no sound majority agrees: compare GET /-/digest, and keep a \
@@ -177,7 +175,7 @@ impl Node {
             (check.index, Some(state), None);
     }
 
-    /// Ends the wait for the results of others once no voter counts any more: one may be gone, or of an older version.
+    /// Ends the wait for the results of others once no voter counts any more: one may be gone.
     fn give_up_waiting(&self, check: &Check, answers: &[Option<About>]) {
         let counts =
             |about: &About| about.checked_index == Some(check.index) && about.mismatch.is_none();
@@ -193,7 +191,6 @@ impl Node {
         let state = (!mismatch.is_empty()).then_some(DataState::Unclear);
         if state.is_some() {
             tracing::error!(
-                target: LOG,
                 mismatch,
                 "the data of this node is damaged, and too few voters answer to say what is right: start them, and run \
                  `kvdb cluster check`"
@@ -204,14 +201,13 @@ impl Node {
 
     fn note_corruption(&self, why: &str) {
         tracing::error!(
-            target: LOG,
             why,
             "the data of this node is damaged: it answers no reads until `kvdb cluster renew` has given it a new copy"
         );
         self.delete_unfinished_base();
         // If the disk refuses even this, the next check finds it again.
         if let Err(error) = self.0.stored_identity.data.set_corruption(Some(why)) {
-            tracing::error!(target: LOG, %error, "a restart will forget that the data is damaged");
+            tracing::error!(%error, "a restart will forget that the data is damaged");
         }
         self.group().set_corruption(Some(why.to_owned()));
     }

@@ -17,14 +17,12 @@ use std::time::Duration;
 use kvdb_core::clock::random_name;
 use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::{DIRECTORY, Row, store};
-use kvdb_core::version::FIRST;
 use kvdb_replica::peer::{HELLO, MemberInfo, NodeId, Peer};
 
 use super::Node;
 use super::peer_messages::{ADOPT, Hello, JOIN};
 use crate::group::Next;
 
-const LOG: &str = "kvdb::node::join";
 /// Pause between two rounds of questions.
 const ROUND: Duration = Duration::from_millis(200);
 /// Rounds in which a new cluster tries to raise its version.
@@ -50,7 +48,7 @@ pub(super) async fn enter_cluster(node: &Node, addresses: &[String]) -> Result<(
             // Waiting would not help.
             Err(error @ Error::Conflict(_)) => return Err(error),
             Err(error) if round % ROUNDS_PER_LINE == ROUNDS_PER_LINE - 1 => {
-                tracing::info!(target: LOG, reason = %error, "waiting to enter a cluster");
+                tracing::info!(reason = %error, "waiting to enter a cluster");
             }
             Err(_) => {}
         }
@@ -103,9 +101,9 @@ async fn request_admission(node: &Node, member: &Hello) -> Result<()> {
     let cluster_id: String = node.0.host.peers.request(address, JOIN, &hello(node)).await?;
     adopt(node, &cluster_id)?;
     if node.0.wants_vote {
-        tracing::info!(target: LOG, cluster_id, "joined as a learner; it becomes a voter once it has caught up");
+        tracing::info!(cluster_id, "joined as a learner; it becomes a voter once it has caught up");
     } else {
-        tracing::info!(target: LOG, cluster_id, "joined as a learner; `kvdb cluster promote` makes it a voter");
+        tracing::info!(cluster_id, "joined as a learner; `kvdb cluster promote` makes it a voter");
     }
     Ok(())
 }
@@ -144,14 +142,14 @@ async fn found(node: &Node, addresses: &[String], hellos: BTreeMap<NodeId, Hello
         match poll_all(node, addresses).await {
             Ok(all) => voters = all,
             Err(error) => {
-                tracing::info!(target: LOG, reason = %error, "founding the cluster again");
+                tracing::info!(reason = %error, "founding the cluster again");
                 tokio::time::sleep(ROUND).await;
             }
         }
     }
     have_adopted(node, &voters, &cluster_id).await?;
     node.group().raft().found_cluster(voters).await?;
-    tracing::info!(target: LOG, cluster_id, "founded the cluster");
+    tracing::info!(cluster_id, "founded the cluster");
     end_founding(node).await
 }
 
@@ -182,13 +180,12 @@ async fn end_founding(node: &Node) -> Result<()> {
 /// Has a new cluster begin with the newest version that all its nodes know: there is no older one to go back to.
 async fn begin_with_newest_version(node: &Node) {
     for _ in 0..VERSION_ROUNDS {
-        if node.versions().await.common == Some(FIRST) || node.raise_version().await.is_ok() {
+        if node.raise_version().await.is_ok() {
             return;
         }
         tokio::time::sleep(ROUND).await;
     }
     tracing::warn!(
-        target: LOG,
         "not all nodes answered: `kvdb cluster version --raise` will raise the cluster's version"
     );
 }
@@ -218,7 +215,7 @@ async fn have_adopted(
             if let Error::Conflict(reason) = error {
                 return Err(Error::Conflict(format!("{peer_addr}: {reason}")));
             }
-            tracing::info!(target: LOG, peer_addr, %error, "waiting for a node to enter the cluster");
+            tracing::info!(peer_addr, %error, "waiting for a node to enter the cluster");
             tokio::time::sleep(ROUND).await;
         }
     }

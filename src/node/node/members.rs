@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use kvdb_replica::metrics;
-use kvdb_replica::peer::{HELLO, MemberInfo, NodeId};
+use kvdb_replica::peer::{MemberInfo, NodeId};
 use parking_lot::RwLock;
 
 use super::Node;
-use super::peer_messages::{ABOUT, About, Hello, millis};
+use super::peer_messages::{ABOUT, About, millis};
 
 /// Time for a member's answer.
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
@@ -65,7 +65,7 @@ impl Node {
             failed_jobs: leads.then(|| self.services().jobs.failed_jobs()),
             version: Some(env!("CARGO_PKG_VERSION").to_owned()),
             last_log_index: Some(self.group().raft().status().last_log_index),
-            leads: Some(leads),
+            leads,
             log_end_as_leader: self.group().raft().log_end_as_leader(),
             commits_nothing: self
                 .check_commits()
@@ -143,28 +143,16 @@ async fn poll(node: &Node, member: &MemberInfo) -> Option<(NodeId, LastResponse)
         if member.id == node.0.host.identity.node_id {
             return Some(node.about());
         }
-        match peers.request_member::<_, String>(member, ABOUT, &()).await {
-            Ok(json) => Some(About::parse(&json)),
-            // A node of version 0.1 does not know the question, but tells who it is. Another node may answer there: one that
-            // lost its disk, for instance.
-            Err(_) => {
-                let hello: Hello = peers.request_member(member, HELLO, &()).await.ok()?;
-                let is_member = hello.instance == member.peer.instance
-                    && hello.cluster_id.as_deref() == node.0.host.identity.cluster_id();
-                is_member.then(About::default)
-            }
-        }
+        let json: String = peers.request_member(member, ABOUT, &()).await.ok()?;
+        Some(About::parse(&json))
     };
-    let mut about = tokio::time::timeout(node.group().raft().with_distance(ASK_TIMEOUT), asked)
+    let about = tokio::time::timeout(node.group().raft().with_distance(ASK_TIMEOUT), asked)
         .await
         .ok()??;
     if let Some(end) = about.log_end_as_leader {
         check_log_end(member.id, end);
     }
     let (at, last) = (Instant::now(), about.last_log_index);
-    if !about.condition.is_reported {
-        about.condition = node.measure_condition(member).await;
-    }
     let before =
         node.last_response_of(member.id).filter(|before| before.about.last_log_index == last);
     let reverted_since = (last.is_some() && last < acknowledged)

@@ -48,7 +48,7 @@ pub use kvdb_core::clock::{Skew, random_bucket_name, random_bytes};
 use kvdb_core::error::{Error, Failure, Result};
 use kvdb_core::kv::{BucketName, Credential, grant};
 use kvdb_core::progress::Progress;
-use kvdb_replica::peer::{ForwardTarget, HELLO, NodeId, check_recent};
+use kvdb_replica::peer::{ForwardTarget, HELLO, NodeId};
 
 use crate::group::{Group, Leader, NodeContext};
 use crate::services::Services;
@@ -203,9 +203,6 @@ impl Node {
             |e| Error::Conflict(format!("no node to add at {peer_addr}: start it first ({e})"));
         let peers = &self.0.host.peers;
         let hello: Hello = peers.request(peer_addr, HELLO, &()).await.map_err(missing)?;
-        let version = peers.version_at(peer_addr).await.map_err(missing)?;
-        check_recent(version, self.0.host.identity.cluster_version())
-            .map_err(|error| Error::Conflict(error.to_string()))?;
         let cluster_id = join::admit(self, hello).await?;
         let adopted = self.0.host.peers.request(peer_addr, ADOPT, &cluster_id).await;
         adopted.map_err(|e| Error::Unknown(format!("{peer_addr} is a learner, but is gone: {e}")))
@@ -214,6 +211,7 @@ impl Node {
     /// Returns true if this node has caught up and keeps up, is still a member, and is not shutting down.
     pub fn is_ready(&self) -> bool {
         self.0.caught_up.load(Ordering::Relaxed)
+            && self.cluster_version() >= kvdb_core::version::FLOOR
             && !self.0.host.is_shutting_down()
             && self.0.host.failure.borrow().is_none()
             && !self.group().is_removed()

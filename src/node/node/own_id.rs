@@ -60,7 +60,7 @@ pub(super) async fn choose(data: &DataDir, config: &Config) -> Result<NodeId> {
         for address in addresses {
             match peers.request(&address, DRAW, &()).await {
                 Ok(id) => {
-                    tracing::info!(target: "kvdb::node::own_id", node = id, "the cluster gave this node an id");
+                    tracing::info!(node = id, "the cluster gave this node an id");
                     return Ok(id);
                 }
                 Err(error) => refused = Some(error),
@@ -69,7 +69,7 @@ pub(super) async fn choose(data: &DataDir, config: &Config) -> Result<NodeId> {
         if let Some(reason) = refused
             && round % ROUNDS_PER_LINE == 0
         {
-            tracing::info!(target: "kvdb::node::own_id", %reason, "waiting for an id from the cluster");
+            tracing::info!(%reason, "waiting for an id from the cluster");
         }
         round += 1;
         tokio::time::sleep(ROUND).await;

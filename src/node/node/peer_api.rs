@@ -104,6 +104,7 @@ async fn hello(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> Pee
 
 async fn adopt(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> PeerResponse {
     let cluster_id: String = node.decode_from_stranger(&headers, &body)?;
+    node.0.host.identity.check_version(&headers)?;
     encode_response(join::adopt(&node, &cluster_id))
 }
 
@@ -117,7 +118,7 @@ async fn admit(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> Pee
         Err(error) => Err(error),
     };
     if let Err(Error::Conflict(reason)) = &admitted {
-        tracing::warn!(target: "kvdb::node::peer_api", node = id, peer_addr, reason, "refused to let a node in");
+        tracing::warn!(node = id, peer_addr, reason, "refused to let a node in");
     }
     encode_response(admitted)
 }

@@ -59,7 +59,7 @@ pub(super) struct About {
     /// Index of the last entry in its log.
     pub(super) last_log_index: Option<u64>,
     /// True if it leads.
-    pub(super) leads: Option<bool>,
+    pub(super) leads: bool,
     /// The term in which it leads, with the index of its last entry.
     pub(super) log_end_as_leader: Option<LogId>,
     /// The reason why it can commit nothing, if it leads.
@@ -98,7 +98,7 @@ pub(super) struct About {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Condition {
-    /// False for a member before 0.4, which reports no condition.
+    /// Always true in a report. The previous release ignores the other fields without it.
     pub(super) is_reported: bool,
     pub(super) is_stopping: bool,
     /// True if it has not caught up since its start, or has fallen behind since.
@@ -124,7 +124,7 @@ pub(super) struct Condition {
     pub(super) lost_entries: Vec<NodeId>,
     pub(super) quarantine: Option<String>,
     /// True while large entries arrive.
-    pub(super) is_receiving: Option<bool>,
+    pub(super) is_receiving: bool,
     pub(super) peer_certificate_ends: Option<u64>,
 }
 
@@ -190,8 +190,7 @@ mod tests {
 
     #[test]
     fn an_answer_of_another_version_is_read_as_far_as_it_is_known() {
-        let known =
-            About { version: Some("9.0.0".to_owned()), leads: Some(true), ..About::default() };
+        let known = About { version: Some("9.0.0".to_owned()), leads: true, ..About::default() };
         assert_eq!(About::parse(r#"{"mood":[{}],"version":"9.0.0","leads":true}"#), known);
         assert_eq!(About::parse(&serde_json::to_string(&known).unwrap()), known);
         assert_eq!(About::parse("no JSON"), About::default());

@@ -78,15 +78,10 @@ impl Node {
             )));
         };
         match answer.about.leads {
-            Some(true) => answer.about.commits_nothing.map(NoWrites::of_report).map_or(Ok(()), Err),
-            Some(false) => Err(NoWrites::Other(format!(
+            true => answer.about.commits_nothing.map(NoWrites::of_report).map_or(Ok(()), Err),
+            false => Err(NoWrites::Other(format!(
                 "no quorum: election in progress, of node {id} or another"
             ))),
-            // A leader of version 0.1 says nothing. It answers a read only if it has a quorum.
-            None if self.group().state_age() <= SILENCE_MAX => Ok(()),
-            None => {
-                Err(NoWrites::Other(format!("no quorum: the leader, node {id}, answers no reads")))
-            }
         }
     }
 }

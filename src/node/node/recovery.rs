@@ -26,7 +26,6 @@ use super::peer_messages::Hello;
 use crate::config::Config;
 use crate::group::reject_lost_log;
 
-const LOG: &str = "kvdb::node::recovery";
 /// The port for clients, if nothing else is said; that for nodes is the next.
 const DEFAULT_PORT: u16 = 7400;
 /// More entries than an old cluster can have written after the last one that is known.
@@ -104,7 +103,7 @@ async fn reject_newer_backup(config: &Config, cluster: &str, last: u64) -> Resul
         ))),
         Ok(_) => Ok(()),
         Err(error) => {
-            tracing::warn!(target: LOG, %error, "the backup could not be compared with this node, and may have later writes");
+            tracing::warn!(%error, "the backup could not be compared with this node, and may have later writes");
             Ok(())
         }
     }
@@ -144,7 +143,6 @@ pub async fn found_restored(data: &Path, node_id: NodeId, end: u64) -> Result<()
 async fn force_new_cluster(config: &Config, data: &DataDir, force: Force) -> Result<()> {
     if data.is_forced() {
         tracing::warn!(
-            target: LOG,
             "this node has made a new cluster already: start it without --force-new-cluster"
         );
         return Ok(());
@@ -189,11 +187,10 @@ async fn force_new_cluster(config: &Config, data: &DataDir, force: Force) -> Res
     data.set_divergence(None)?;
     data.set_forced(true)?;
     if let Some(why) = data.corruption()? {
-        tracing::warn!(target: LOG, why, "the data of this node is damaged, and now the only copy");
+        tracing::warn!(why, "the data of this node is damaged, and now the only copy");
         data.set_corruption(None)?;
     }
     tracing::warn!(
-        target: LOG,
         old,
         new,
         last_index,

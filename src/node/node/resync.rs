@@ -9,9 +9,6 @@ use kvdb_core::error::{Error, Result};
 use super::Node;
 use super::members::poll_all;
 
-/// Released log filters name this target.
-const LOG: &str = "kvdb::node::integrity";
-
 impl Node {
     /// Begins to replace this node's data by a copy of the leader's. The node takes no log entries meanwhile, so the other
     /// voters must be a majority without it.
@@ -51,19 +48,19 @@ impl Node {
     }
 
     async fn resync(self) {
-        tracing::info!(target: LOG, "getting a new copy of the data from the leader");
+        tracing::info!("getting a new copy of the data from the leader");
         let renewed = self.group().replace_state().await;
         match renewed
             .and_then(|last| self.0.stored_identity.data.set_corruption(None).map(|()| last))
         {
             Ok(last) => {
-                tracing::info!(target: LOG, last, "this node has a new copy of the data");
+                tracing::info!(last, "this node has a new copy of the data");
                 self.group().set_corruption(None);
                 // Every row of it was counted on arrival.
                 self.0.judgement.lock().state = Some(DataState::Sound);
             }
             Err(error) => {
-                tracing::warn!(target: LOG, %error, "this node has no new copy of the data: try again");
+                tracing::warn!(%error, "this node has no new copy of the data: try again");
                 self.0.judgement.lock().renewal_failure = Some(error.to_string());
             }
         }

@@ -26,11 +26,10 @@ impl Node {
         let is_stalled = self.disk_stall().is_some();
         match (std::mem::replace(was_stalled, is_stalled), is_stalled) {
             (false, true) => tracing::warn!(
-                target: "kvdb::node::stall",
                 "the disk is stalled: a write has not finished in {} s",
                 STALLED_AFTER.as_secs()
             ),
-            (true, false) => tracing::info!(target: "kvdb::node::stall", "the disk responds again"),
+            (true, false) => tracing::info!("the disk responds again"),
             _ => {}
         }
         Next::Interval

@@ -163,7 +163,8 @@ impl Node {
         }
         self.group().catch_up().await;
         self.0.caught_up.store(true, Ordering::Relaxed);
-        tracing::info!(target: "kvdb::node::start", node = self.0.host.identity.node_id, url = self.0.url, "ready");
+        self.reach_floor().await;
+        tracing::info!(node = self.0.host.identity.node_id, url = self.0.url, "ready");
         if self.0.wants_vote {
             voting::become_voter(self).await;
         }

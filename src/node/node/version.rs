@@ -1,21 +1,18 @@
 //! The version that the cluster works by, and raising it. [`kvdb_core::version`] explains the rules.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::Ordering;
 
 use futures::future::join_all;
 use kvdb_core::api::{MemberVersion, Versions};
 use kvdb_core::error::{Error, Result};
-use kvdb_core::version::{self, VERSION};
+use kvdb_core::version::{self, FLOOR, VERSION};
 use kvdb_replica::peer::{MemberInfo, PeerIdentity};
 use kvdb_replica::raft::BeforeVersion;
 
 use super::Node;
 use super::identity::StoredIdentity;
 use super::peer_messages::RAISE;
-
-/// Maximum wait for a new cluster to set its version.
-const RAISE_WAIT: Duration = Duration::from_secs(2);
 
 /// Prepares a node for a version of the cluster: the data directory refuses older binaries from then on, and this node
 /// refuses those that run them. The version is committed by then.
@@ -34,7 +31,7 @@ pub(super) fn before_version(
             Ok(())
         })?;
         identity.set_cluster_version(cluster);
-        tracing::info!(target: "kvdb::node::version", version = cluster, "the cluster works by a newer version");
+        tracing::info!(version = cluster, "the cluster works by a newer version");
         Ok(())
     })
 }
@@ -60,36 +57,33 @@ impl Node {
         Versions { version: self.cluster_version(), common, members }
     }
 
-    /// Returns true if the cluster's version allows apps.
-    pub fn has_apps(&self) -> bool {
-        self.cluster_version() >= version::APPS
-    }
-
-    /// Fails unless the cluster's version allows apps. Waits briefly: this node may not have applied it yet.
-    pub async fn require_apps(&self) -> Result<()> {
+    /// Waits until the cluster's version is one at which this node may serve. A leader of this release sees to that.
+    pub(super) async fn reach_floor(&self) {
+        if self.cluster_version() >= FLOOR {
+            return;
+        }
+        tracing::warn!("{}", self.unfinalized());
+        // The node holds the sender, so this cannot fail.
         let mut applied = self.group().raft().applied_index();
-        let raised = applied.wait_for(|_| self.has_apps());
-        match tokio::time::timeout(RAISE_WAIT, raised).await.is_ok_and(|raised| raised.is_ok()) {
-            true => Ok(()),
-            // Without a leader, this node cannot tell that the version is too low.
-            false => {
-                self.group().linearizable_view().await?;
-                version::require(version::APPS, self.cluster_version())
-            }
+        let _ = applied.wait_for(|_| self.cluster_version() >= FLOOR).await;
+    }
+
+    /// The reason why this node is not ready, with the remedy, if the cluster is too old for it.
+    pub fn version_problem(&self) -> Option<String> {
+        if self.cluster_version() >= FLOOR {
+            return None;
+        }
+        match self.0.caught_up.load(Ordering::Relaxed) {
+            true => Some(self.unfinalized()),
+            false => self.0.host.identity.outdated_peer(),
         }
     }
 
-    /// Fails if the leader's binary does not know a version: it would refuse what came with that version as if the request
-    /// were wrong.
-    pub async fn check_leader_version(&self, version: u32) -> Result<()> {
-        let leader = self.group().other_leader()?;
-        match self.0.host.peers.version_of_member(&leader).await? {
-            known if known >= version => Ok(()),
-            _ => Err(Error::Conflict(format!(
-                "the leader, node {}, runs an older version of KVdb that cannot do this yet",
-                leader.id
-            ))),
-        }
+    fn unfinalized(&self) -> String {
+        format!(
+            "the cluster has version {}, and this release needs {FLOOR}: run `kvdb cluster version --raise`",
+            self.cluster_version()
+        )
     }
 
     /// Raises the cluster's version to the newest that all members know. Any node can be asked.
@@ -111,6 +105,8 @@ impl Node {
 
     /// The same, on the leader.
     pub(super) async fn raise_own_version(&self, to: u32) -> Result<()> {
+        // By then it has raised the version to the floor.
+        self.group().ready().await?;
         let _no_joins = self.0.admission.lock().await;
         let versions = self.versions().await;
         if to > newest(&versions)? {

@@ -17,14 +17,14 @@ pub(super) async fn become_voter(node: Node) {
     while !node.is_stopping() && !node.group().is_removed() {
         if node.group().raft().member(own).is_ok_and(|member| member.voter) {
             if asked > 0 {
-                tracing::info!(target: "kvdb::node::voting", "this node is a voter");
+                tracing::info!("this node is a voter");
             }
             return;
         }
         if let Err(error) = node.group().request_leader::<_, ()>(VOTE, &()).await
             && asked % PER_LINE == PER_LINE - 1
         {
-            tracing::info!(target: "kvdb::node::voting", reason = %error, "waiting to become a voter");
+            tracing::info!(reason = %error, "waiting to become a voter");
         }
         asked += 1;
         tokio::time::sleep(EVERY).await;

@@ -13,7 +13,6 @@ use super::peer_messages::Hello;
 use crate::group::Next;
 use crate::metrics;
 
-const LOG: &str = "kvdb::node::warnings";
 /// A warning about rejected requests lasts this long after the last one.
 const REJECTION_MEMORY: Duration = Duration::from_secs(10);
 const FORWARDING_MEMORY: Duration = Duration::from_secs(30);
@@ -26,10 +25,10 @@ impl Node {
             return false;
         }
         if let Some(message) = message {
-            tracing::warn!(target: LOG, kind, "{message}");
+            tracing::warn!(kind, "{message}");
             warnings.insert(kind.to_owned(), message);
         } else {
-            tracing::info!(target: LOG, kind, "a warning is resolved");
+            tracing::info!(kind, "a warning is resolved");
             warnings.remove(kind);
         }
         true

@@ -216,7 +216,6 @@ impl Backups {
         &self,
         name: &BucketName,
         credential: Option<&Credential>,
-        for_old_command: bool,
     ) -> std::result::Result<PartStream, Failure> {
         let missing = || Error::not_found(Missing::Bucket, name.as_str());
         let is_rescue = self.group.corruption().is_some();
@@ -230,7 +229,7 @@ impl Backups {
         let owned =
             credential.map_or(Ok(()), |own| grant(&mut txn, own)?.check_owner_or(&[Role::Export]));
         owned.map_err(|error| Failure::at(revision, error))?;
-        Ok(self.stream(is_rescue, move |send| export(&view, bucket, now, 0, for_old_command, send)))
+        Ok(self.stream(is_rescue, move |send| export(&view, bucket, now, 0, send)))
     }
 
     fn send_parts<T>(
@@ -258,7 +257,7 @@ impl Backups {
             match work(&mut |part| is_sound() && parts.blocking_send(part).is_ok()) {
                 Ok(_) if !is_sound() => {
                     tracing::warn!(
-                        target: "kvdb::group::backup", "a copy for a backup broke off: the data of this node is damaged"
+                        "a copy for a backup broke off: the data of this node is damaged"
                     );
                 }
                 Ok(_kept) => {
@@ -268,7 +267,7 @@ impl Backups {
                 }
                 Err(error) => {
                     host.stop_if_corrupt(&error);
-                    tracing::warn!(target: "kvdb::group::backup", %error, "a copy for a backup broke off");
+                    tracing::warn!(%error, "a copy for a backup broke off");
                 }
             }
         });

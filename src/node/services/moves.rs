@@ -50,7 +50,7 @@ impl Moves {
         let step = self.check_room(bucket, step).await?;
         // The other cluster would repeat a request that is still open.
         let _sends = match step {
-            Step::Close(_) | Step::Restore { .. } | Step::RestoreTo { .. } => {
+            Step::Close(_) | Step::RestoreTo { .. } => {
                 Some(self.group.executor().open_sends().finish(Some(bucket)).await)
             }
             _ => None,
@@ -72,7 +72,7 @@ impl Moves {
             let view = group.state().view();
             let meta = store::meta(&*view, bucket)?.unwrap_or_default();
             let fits = match (&step, &meta.placement().state) {
-                (Step::Restore { .. } | Step::RestoreTo { .. }, State::Serving) => !is_full,
+                (Step::RestoreTo { .. }, State::Serving) => !is_full,
                 (Step::Load(load), State::Restoring(restore, _))
                     if Point::from(load.log).revision == restore.replaced_revision =>
                 {

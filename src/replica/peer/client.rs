@@ -63,7 +63,7 @@ impl PeerClient {
         question: &Q,
     ) -> Result<A> {
         let request = self.connector.introduce(&self.introductions, address, path).await?;
-        call(address, request, question).await
+        self.call(address, request, question).await
     }
 
     /// Returns the cause if a node runs at an address, but rejects this one's secret or certificate.
@@ -85,7 +85,7 @@ impl PeerClient {
     ) -> Result<A> {
         let MemberInfo { id, peer, .. } = member;
         let request = self.connector.post(&self.calls, *id, &peer.instance, path).await?;
-        call(&peer.peer_addr, request, question).await
+        self.call(&peer.peer_addr, request, question).await
     }
 
     /// Asks a member for something large. The body of the answer may take any time.
@@ -107,13 +107,7 @@ impl PeerClient {
     pub async fn version_of_member(&self, member: &MemberInfo) -> Result<u32> {
         let MemberInfo { id, peer, .. } = member;
         let request = self.connector.post(&self.calls, *id, &peer.instance, HELLO).await?;
-        request_version(request, &peer.peer_addr).await
-    }
-
-    /// Asks the node that listens at an address for its version.
-    pub async fn version_at(&self, address: &str) -> Result<u32> {
-        let request = self.connector.introduce(&self.introductions, address, HELLO).await?;
-        request_version(request, address).await
+        version_over(&Tcp, request, &peer.peer_addr).await
     }
 
     /// Sends a client's whole request to the leader, once. [`Error::NoLeader`] means that the leader did not
@@ -154,33 +148,33 @@ impl PeerClient {
         copy_end_to_end(&headers, answer.headers_mut());
         Ok(answer)
     }
-}
 
-/// Sends a question, and returns the answer.
-async fn call<Q: Serialize, A: DeserializeOwned>(
-    address: &str,
-    request: RequestBuilder,
-    question: &Q,
-) -> Result<A> {
-    let sent = request.timeout(CALL_TIMEOUT).body(encoding::encode(question)?).send();
-    let response = sent.await.map_err(|error| unreachable(address, &error))?;
-    let status = response.status();
-    let bytes = response.bytes().await.map_err(|error| unreachable(address, &error))?;
-    if !status.is_success() {
-        let text = String::from_utf8_lossy(&bytes);
-        return Err(Error::NoLeader(format!("{address} returned {status}: {text}")));
+    /// Sends a question, and returns the answer.
+    async fn call<Q: Serialize, A: DeserializeOwned>(
+        &self,
+        address: &str,
+        request: RequestBuilder,
+        question: &Q,
+    ) -> Result<A> {
+        let sent = request.timeout(CALL_TIMEOUT).body(encoding::encode(question)?).send();
+        let response = sent.await.map_err(|error| unreachable(address, &error))?;
+        let (status, version) = (response.status(), version_of(response.headers()));
+        let bytes = response.bytes().await.map_err(|error| unreachable(address, &error))?;
+        if !status.is_success() {
+            let text = String::from_utf8_lossy(&bytes);
+            return Err(Error::NoLeader(format!("{address} returned {status}: {text}")));
+        }
+        let is_recent =
+            self.connector.identity.check_recent(format_args!("the node at {address}"), version);
+        is_recent.map_err(|error| Error::NoLeader(error.to_string()))?;
+        // A question proposes nothing: an unreadable answer is as good as none.
+        let answer: std::result::Result<A, WireError> = encoding::decode("peer answer", &bytes)
+            .map_err(|error| Error::NoLeader(format!("{address}: {error}")))?;
+        answer.map_err(Error::from)
     }
-    // A question proposes nothing: an unreadable answer is as good as none.
-    let answer: std::result::Result<A, WireError> = encoding::decode("peer answer", &bytes)
-        .map_err(|error| Error::NoLeader(format!("{address}: {error}")))?;
-    answer.map_err(Error::from)
 }
 
-/// Sends a node at an address a request to [`HELLO`], and returns its version.
-pub async fn request_version(request: RequestBuilder, address: &str) -> Result<u32> {
-    version_over(&Tcp, request, address).await
-}
-
+/// Sends a request to [`HELLO`], and returns the version of the node that responds.
 pub(crate) async fn version_over(
     link: &dyn Link,
     request: RequestBuilder,

@@ -175,10 +175,10 @@ impl Connector {
         self.tls_known.lock().insert(address.to_owned(), (why.is_none(), Instant::now()));
         match (&why, last) {
             (Some(why), None | Some(true)) => {
-                tracing::warn!(target: "kvdb::peer::connector", peer = address, why, "speaks to a node without TLS");
+                tracing::warn!(peer = address, why, "speaks to a node without TLS");
             }
             (None, Some(false)) => {
-                tracing::info!(target: "kvdb::peer::connector", peer = address, "speaks to a node with TLS")
+                tracing::info!(peer = address, "speaks to a node with TLS")
             }
             _ => {}
         }

@@ -6,19 +6,21 @@
 //! replaced is refused instead of being taken as meant. It is not encryption: turn on TLS, or run
 //! peers on a network that you trust.
 //!
-//! The fifth word is the sender's version ([`kvdb_rows::version`]). Nodes of version 1 send four words, and ignore a fifth.
+//! The fifth word is the sender's version ([`kvdb_rows::version`]). A node refuses peers below the floor or the cluster's version.
 //!
 //! **The secret is exchanged one node at a time.** A node that knows two secrets signs with both, in a header each, and takes
-//! a request if one signature fits one of its secrets. So it understands nodes with either. Nodes of version 1 read
-//! only the first signature: it is that of `--cluster-secret`.
+//! a request if one signature fits one of its secrets. So it understands nodes with either.
 
+use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use hmac::{Hmac, KeyInit, Mac};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use kvdb_rows::error::{Error, Result};
-use kvdb_rows::version::{FIRST, VERSION};
+use kvdb_rows::version::{FIRST, FLOOR, VERSION};
+use parking_lot::Mutex;
 use sha2::Sha256;
 
 use super::member::NodeId;
@@ -26,11 +28,13 @@ use super::member::NodeId;
 /// Names the cluster, the sender and the receiver.
 const PEER_HEADER: HeaderName = HeaderName::from_static("x-kvdb-peer");
 const SIGNATURE_HEADER: HeaderName = HeaderName::from_static("x-kvdb-peer-signature");
-/// The version of the node that answers. Nodes of version 1 send none.
+/// The version of the node that answers.
 const VERSION_HEADER: HeaderName = HeaderName::from_static("x-kvdb-peer-version");
 
 /// Maximum number of secrets that a node knows, and of signatures that it reads.
 const SECRETS_MAX: usize = 2;
+/// Maximum number of outdated peers that are logged.
+const OUTDATED_MAX: usize = 64;
 
 /// A node's identity among its peers.
 #[derive(Debug)]
@@ -42,6 +46,8 @@ pub struct PeerIdentity {
     cluster_id: OnceLock<String>,
     /// The version that the cluster works by.
     cluster_version: AtomicU32,
+    /// The peers that were refused because their binary is too old, each with the reason.
+    outdated: Mutex<BTreeMap<String, String>>,
     /// The cluster secrets, as keys of signatures.
     secrets: Vec<Hmac<Sha256>>,
 }
@@ -80,7 +86,8 @@ impl PeerIdentity {
             let _ = cell.set(cluster_id);
         }
         let (cluster_version, secrets) = (AtomicU32::new(FIRST), vec![signing_key(secret)]);
-        PeerIdentity { node_id, instance, cluster_id: cell, cluster_version, secrets }
+        let outdated = Mutex::default();
+        PeerIdentity { node_id, instance, cluster_id: cell, cluster_version, outdated, secrets }
     }
 
     /// Adds another secret, while the nodes change from one to the other.
@@ -152,13 +159,42 @@ impl PeerIdentity {
             let id = self.node_id;
             return Err(Error::Forbidden(format!("this is node {id}, on another disk or address")));
         }
-        check_recent(version, self.cluster_version())?;
+        self.check_recent(format_args!("node {from}"), version)?;
         Ok(from)
     }
 
     /// Checks that the sender of a request knows the version that the cluster works by.
     pub fn check_version(&self, headers: &HeaderMap) -> Result<()> {
-        check_recent(Statement::of(headers)?.version, self.cluster_version())
+        let Statement { from, version, .. } = Statement::of(headers)?;
+        self.check_recent(format_args!("node {from}"), version)
+    }
+
+    /// Fails if a peer's binary is too old for this node or for the cluster. The first refusal of each peer is logged.
+    pub fn check_recent(&self, peer: impl Display, version: u32) -> Result<()> {
+        let needed = self.cluster_version().max(FLOOR);
+        if version >= needed {
+            return Ok(());
+        }
+        let remedy = match self.cluster_version() < FLOOR {
+            true => {
+                "stop all nodes and start the new binary on each, or put the old binary back on this node"
+            }
+            false => "install a newer one there",
+        };
+        let why = format!(
+            "the binary of {peer} knows cluster versions up to {version}, and {needed} is needed: {remedy} (docs/guides/upgrade.md)"
+        );
+        let mut outdated = self.outdated.lock();
+        if outdated.len() < OUTDATED_MAX && outdated.insert(peer.to_string(), why.clone()).is_none()
+        {
+            tracing::warn!("refused a peer: {why}");
+        }
+        Err(Error::Forbidden(why))
+    }
+
+    /// The reason why a peer was refused, if the binary of one has been too old.
+    pub fn outdated_peer(&self) -> Option<String> {
+        self.outdated.lock().values().next().cloned()
     }
 
     /// Checks that the sender of a request knows a secret of this node.
@@ -197,16 +233,6 @@ fn mac(secret: &Hmac<Sha256>, statement: &str) -> Hmac<Sha256> {
 /// The node that a request names as its sender.
 pub(super) fn sender(headers: &HeaderMap) -> Result<NodeId> {
     Statement::of(headers).map(|statement| statement.from)
-}
-
-/// Fails if a node's version is older than the cluster's.
-pub fn check_recent(version: u32, cluster: u32) -> Result<()> {
-    if version >= cluster {
-        return Ok(());
-    }
-    Err(Error::Forbidden(format!(
-        "the cluster works by version {cluster}, and the binary of this node knows {version}: install a newer one"
-    )))
 }
 
 /// Adds this node's version to an answer.
@@ -252,15 +278,24 @@ mod tests {
     }
 
     #[test]
-    fn nodes_with_an_older_version_than_the_clusters_are_refused() {
+    fn nodes_below_the_floor_or_the_clusters_version_are_refused() {
         let (a, b) = (node(1, "a", "c", "s"), node(2, "b", "c", "s"));
-        let of_version_1 = a.signed("c 1 2 b").unwrap();
-        assert_eq!(b.check_member(&of_version_1), Ok(1));
-        b.set_cluster_version(VERSION);
         assert_eq!(b.check_member(&a.headers(2, "b").unwrap()), Ok(1));
-        let refused = b.check_member(&of_version_1).unwrap_err().to_string();
-        assert!(refused.contains("install a newer"), "{refused}");
-        assert!(b.check_secret(&of_version_1).is_ok(), "it may still ask who this is");
+        assert_eq!(b.outdated_peer(), None);
+        for (cluster, statement, remedy) in [
+            (FIRST, "c 1 2 b".to_owned(), "stop all nodes"),
+            (FLOOR - 1, format!("c 1 2 b {}", FLOOR - 1), "stop all nodes"),
+            (FLOOR, format!("c 1 2 b {}", FLOOR - 1), "install a newer"),
+            (VERSION + 1, format!("c 1 2 b {VERSION}"), "install a newer"),
+        ] {
+            b.set_cluster_version(cluster);
+            let old = a.signed(&statement).unwrap();
+            let refused = b.check_member(&old).unwrap_err().to_string();
+            assert!(refused.contains("node 1") && refused.contains(remedy), "{refused}");
+            assert_eq!(b.outdated_peer(), Some(refused));
+            assert!(b.check_version(&old).is_err());
+            assert!(b.check_secret(&old).is_ok(), "it may still ask who this is");
+        }
     }
 
     /// The steps of an exchange, and of the way back. Neighbours run at the same time.
@@ -286,15 +321,6 @@ mod tests {
             assert!(meet(*step, next) && meet(next, *step), "{step:?} and {next:?}");
         }
         assert!(!meet(steps[0], steps[2]) && !meet(steps[2], steps[0]), "no secret in common");
-    }
-
-    #[test]
-    fn version_1_reads_the_signature_of_the_first_secret() {
-        let both = node(1, "a", "c", "old").with_other_secret("new");
-        let headers = both.headers(2, "b").unwrap();
-        let only = node(1, "a", "c", "old").headers(2, "b").unwrap();
-        assert_eq!(headers.get(SIGNATURE_HEADER), only.get(SIGNATURE_HEADER));
-        assert_eq!(headers.get_all(SIGNATURE_HEADER).iter().count(), 2);
     }
 
     #[test]

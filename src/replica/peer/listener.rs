@@ -152,7 +152,7 @@ fn warn(from: impl Display, why: impl Display) {
     let mut warned = WARNED.lock();
     if warned.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
         *warned = Some(Instant::now());
-        tracing::warn!(target: "kvdb::peer::listener", %from, %why, "refused a peer's connection");
+        tracing::warn!(%from, %why, "refused a peer's connection");
     }
 }
 
@@ -229,7 +229,7 @@ impl IntoResponse for Rejection {
             Error::Corrupt { .. } | Error::Invalid(_) => StatusCode::BAD_REQUEST,
             _ => StatusCode::SERVICE_UNAVAILABLE,
         };
-        tracing::debug!(target: "kvdb::raft::server", error = %self.0, "refused a peer");
+        tracing::debug!(error = %self.0, "refused a peer");
         (status, self.0.to_string()).into_response()
     }
 }

@@ -27,12 +27,12 @@ mod wire_error;
 
 pub use addresses::Addresses;
 pub(crate) use client::version_over;
-pub use client::{HELLO, PeerClient, request_version};
+pub use client::{HELLO, PeerClient};
 pub use connector::{CONNECT_TIMEOUT, Connector};
 pub use forward::{ForwardTarget, Forwarded, serve_forwarded};
 pub use forward_stream::{FORWARD_STREAM, serve_stream};
 pub use frame::{Frames, frame};
-pub use identity::{PeerIdentity, check_recent};
+pub use identity::PeerIdentity;
 pub(crate) use link::{Link, Sent};
 pub use listener::{PeerResponse, Rejection, authenticate, encode_response, listen};
 pub use member::{MemberInfo, NodeId, Peer};

@@ -41,7 +41,7 @@ impl From<WireError> for Error {
             WireError::Unauthorized(text) => Error::Unauthorized(text),
             WireError::Forbidden(text) => Error::Forbidden(text),
             WireError::NoBucket(name) => Error::not_found(Missing::Bucket, name),
-            // Released nodes could not decode another variant.
+            // The previous release could not decode another variant.
             WireError::Conflict(text) => match text.strip_suffix(IS_A_COPY) {
                 Some(member) => Error::CopiedNode(member.to_owned()),
                 None => Error::Conflict(text),

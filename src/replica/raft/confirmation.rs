@@ -27,7 +27,7 @@ use super::types::{NodeId, Raft};
 const DISTANT: Duration = Duration::from_millis(2);
 /// Reads share this many questions in each round trip.
 const QUESTIONS_PER_TRIP: u32 = 16;
-/// After a question has failed, as it does with voters of 0.5, openraft confirms reads for this long.
+/// After a question has failed, openraft confirms reads for this long.
 const PAUSE: Duration = Duration::from_secs(5);
 
 /// Returns the time between two overlapping questions, or `None` if each should wait for the previous one.

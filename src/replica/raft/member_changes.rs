@@ -4,8 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::types::{NodeId, StoredMembership};
 
-const LOG: &str = "kvdb::raft::member_changes";
-
 /// The role of each member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Role {
@@ -39,10 +37,10 @@ impl Roles {
         }
         for (node, change) in changes(&before, &self.0) {
             match change {
-                Change::Added => tracing::info!(target: LOG, node, "a node was added as a learner"),
-                Change::Promoted => tracing::info!(target: LOG, node, "a learner was made a voter"),
-                Change::Demoted => tracing::info!(target: LOG, node, "a voter was made a learner"),
-                Change::Removed => tracing::info!(target: LOG, node, "a member was removed"),
+                Change::Added => tracing::info!(node, "a node was added as a learner"),
+                Change::Promoted => tracing::info!(node, "a learner was made a voter"),
+                Change::Demoted => tracing::info!(node, "a voter was made a learner"),
+                Change::Removed => tracing::info!(node, "a member was removed"),
             }
         }
     }

@@ -26,7 +26,12 @@ impl RaftGroup {
 
     /// Appends an entry that has no effect, and returns its index; only on the leader.
     pub async fn append_nothing(&self) -> Result<u64> {
-        self.append(Payload(encoding::encode(&Command::nothing())?.into())).await
+        self.append_command(&Command::nothing()).await
+    }
+
+    /// Appends a command that no executor has made, and returns its index once it is applied; only on the leader.
+    pub async fn append_command(&self, command: &Command) -> Result<u64> {
+        self.append(Payload(encoding::encode(command)?.into())).await
     }
 
     async fn append(&self, payload: Payload) -> Result<u64> {

@@ -62,7 +62,6 @@ use super::types::{
 };
 use crate::storage::{Batch, Checkpoint, State, run_blocking};
 
-const LOG: &str = "kvdb::raft::state_machine";
 /// Maximum number of entries in one batch.
 const BATCH_ENTRIES_MAX: usize = 4096;
 /// Maximum bytes of commands in one batch; the last command may exceed it.
@@ -199,7 +198,7 @@ impl StateMachine {
         })
         .await
         .map_err(|e| Error::Internal(format!("checkpoint: {e}")))??;
-        tracing::info!(target: LOG, last = ?snapshot.meta.last_log_id, "snapshot taken");
+        tracing::info!(last = ?snapshot.meta.last_log_id, "snapshot taken");
         self.compaction.snapshot_taken(last_index(&snapshot.meta));
         let replaced = {
             let mut current = self.snapshot.lock();
@@ -219,7 +218,7 @@ impl StateMachine {
         let this = self.clone();
         tokio::spawn(async move {
             if let Err(error) = this.build_checkpoint().await {
-                tracing::warn!(target: LOG, %error, "no checkpoint of an installed snapshot: the next follower waits for one");
+                tracing::warn!(%error, "no checkpoint of an installed snapshot: the next follower waits for one");
             }
         });
     }
@@ -423,7 +422,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.compaction.snapshot_installed(last_index(meta));
         *self.divergence.applied.lock() = meta.last_log_id.map(Into::into);
         self.applied.send_replace(last_index(meta));
-        tracing::info!(target: LOG, last = ?meta.last_log_id, "snapshot installed");
+        tracing::info!(last = ?meta.last_log_id, "snapshot installed");
         self.build_in_background();
         Ok(())
     }

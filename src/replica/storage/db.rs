@@ -366,7 +366,7 @@ impl Drop for Db {
         if self.deletes_on_drop.load(Ordering::Relaxed)
             && let Err(error) = std::fs::remove_dir_all(&self.path)
         {
-            tracing::warn!(target: "kvdb::storage::db", path = %self.path.display(), %error, "old database not removed");
+            tracing::warn!(path = %self.path.display(), %error, "old database not removed");
         }
     }
 }

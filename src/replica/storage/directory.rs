@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use super::kept_tables::KEPT;
 use super::paths::pin;
 
-/// The layout of `IDENTITY` with a cluster's version in it. Binaries of version 1 refuse such a directory by name: they
-/// could not read what the log and the state may hold from then on.
+/// The layout of `IDENTITY` with a cluster's version in it.  A new node, and one whose cluster has never been raised, keeps the
+/// layout without it, so that a directory stays usable by its old binary until the raise.
 const VERSIONED: u8 = 4;
 
 /// The mark of a directory that has become a new cluster.

@@ -42,7 +42,6 @@ impl SpaceWaits {
             return done;
         }
         tracing::error!(
-            target: "kvdb::storage::full_disk",
             "the disk is full: this node waits until there is space. Delete other files on it, or enlarge it"
         );
         self.threads.fetch_add(1, Ordering::Relaxed);
@@ -51,9 +50,7 @@ impl SpaceWaits {
             done = work();
         }
         self.threads.fetch_sub(1, Ordering::Relaxed);
-        done.inspect(
-            |_| tracing::info!(target: "kvdb::storage::full_disk", "the disk has space again"),
-        )
+        done.inspect(|_| tracing::info!("the disk has space again"))
     }
 
     /// Blocks the thread while a condition holds, or until the node shuts down. This is backpressure and no fault, so it

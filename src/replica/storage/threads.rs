@@ -95,7 +95,7 @@ pub(super) fn start_compaction_thread() {
 pub fn lower_priority(nice: i32) {
     // Some containers do not allow it. The thread then runs with normal priority.
     if let Err(error) = crate::platform::nice_thread(nice) {
-        tracing::debug!(target: "kvdb::storage::threads", %error, "a thread keeps its priority");
+        tracing::debug!(%error, "a thread keeps its priority");
     }
 }
 

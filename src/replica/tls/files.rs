@@ -16,8 +16,6 @@ use super::provider;
 
 /// Maximum size of a file: far more than all CAs of a system.
 const BYTES_MAX: u64 = 4 << 20;
-/// Editors on Windows write this before a text.
-const BOM: &[u8] = b"\xef\xbb\xbf";
 
 /// The files of a port.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -112,11 +110,10 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>> {
     if file.len() > BYTES_MAX {
         return Err(invalid(path, "too large for certificates"));
     }
-    let mut bytes = std::fs::read(path).map_err(|error| invalid(path, error))?;
-    if bytes.starts_with(BOM) {
-        bytes.drain(..BOM.len());
-    }
-    Ok(bytes)
+    let bytes = std::fs::read(path).map_err(|error| invalid(path, error))?;
+    // The parser skips a comment in any encoding, and its errors tell DER from other files.
+    Ok(kvdb_rows::text::decode(&bytes)
+        .map_or_else(|| bytes.clone(), |text| text.as_bytes().to_vec()))
 }
 
 pub(super) fn certificates(path: &Path, bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>> {

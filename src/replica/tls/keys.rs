@@ -18,7 +18,6 @@ use super::files::{Contents, Files, is_for, is_shared};
 use super::{ANY_NODE, node_name, provider};
 use crate::metrics;
 
-const LOG: &str = "kvdb::tls::keys";
 /// Time between two looks at the files.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// A certificate that ends sooner is warned of, once a day.
@@ -92,7 +91,7 @@ impl Keys {
         let loaded = Loaded::new(&files, trust, files.read()?)?;
         loaded.check_name(&files, own_name.as_deref())?;
         if let Err(error) = loaded.check_own_ca(&files) {
-            tracing::warn!(target: LOG, %error, "nodes with the same CA file will reject this one");
+            tracing::warn!(%error, "nodes with the same CA file will reject this one");
         }
         let current = watch::Sender::new(Arc::new(loaded));
         Ok(Arc::new(Keys { files, trust, own_name, takes_plain, current }))
@@ -141,14 +140,14 @@ impl Keys {
             let (file, port) = (self.files.cert.display(), self.trust.name());
             match read {
                 Ok(Some(loaded)) => {
-                    tracing::info!(target: LOG, %file, port, "uses the new certificates");
+                    tracing::info!(%file, port, "uses the new certificates");
                     self.current.send_replace(Arc::new(loaded));
                     (refused, warned) = (None, None);
                 }
                 Ok(None) => refused = None,
                 Err(error) => {
                     if refused.as_ref() != Some(&error) {
-                        tracing::warn!(target: LOG, %file, port, %error, "cannot use the new certificates, and keeps the old ones");
+                        tracing::warn!(%file, port, %error, "cannot use the new certificates, and keeps the old ones");
                     }
                     refused = Some(error);
                 }
@@ -194,17 +193,17 @@ impl Keys {
         let file = self.files.cert.display();
         match left {
             _ if is_early => {
-                tracing::error!(target: LOG, %file, port, "the certificate is not valid yet: compare the clocks");
+                tracing::error!(%file, port, "the certificate is not valid yet: compare the clocks");
             }
             _ if ca.is_some() => {
                 let days = left.map_or(0, |left| left.as_secs() / 86_400);
-                tracing::warn!(target: LOG, %file, port, ca = ca.map(|ca| ca.subject.as_str()), days, "a CA has expired or expires soon: replace it");
+                tracing::warn!(%file, port, ca = ca.map(|ca| ca.subject.as_str()), days, "a CA has expired or expires soon: replace it");
             }
             Ok(left) => {
-                tracing::warn!(target: LOG, %file, port, days = left.as_secs() / 86_400, "the certificate ends soon: renew it");
+                tracing::warn!(%file, port, days = left.as_secs() / 86_400, "the certificate ends soon: renew it");
             }
             Err(_) => {
-                tracing::error!(target: LOG, %file, port, "the certificate has ended: nobody accepts it")
+                tracing::error!(%file, port, "the certificate has ended: nobody accepts it")
             }
         }
     }

@@ -192,6 +192,11 @@ fn files_are_taken_as_people_save_them_and_refused_with_the_remedy() {
         fs::write(&files.cert, saved).unwrap();
         load(&files).unwrap();
     }
+    let wide = format!("\u{feff}{pem}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for saved in [wide, [b"Z\xfcrich\n", pem.as_bytes()].concat()] {
+        fs::write(&files.cert, saved).unwrap();
+        load(&files).unwrap();
+    }
     let swapped = Files { cert: files.key.clone(), key: files.cert.clone(), ..files.clone() };
     assert!(rejection(load(&swapped)).contains("swapped"));
     let other = ca.node(2, &ca.path("ca.pem"));

@@ -105,7 +105,7 @@ pub enum Effect {
     },
     /// Deletes expired rows. It does the same as [`Effect::Write`], but tells watchers that the keys expired.
     Sweep(Vec<Write>),
-    /// Takes a step of a move or an in-place restore. Since cluster version 5, like the next.
+    /// Takes a step of a move or an in-place restore.
     Place(Box<Placing>),
     /// Creates a bucket that a move will fill. Only commands of the directory do this.
     Receive {
@@ -114,7 +114,7 @@ pub enum Effect {
         /// Its first placement.
         placement: Box<Placement>,
     },
-    /// Does the same as [`Effect::Write`], and sets the bucket's time back to the command's. Since cluster version 8.
+    /// Does the same as [`Effect::Write`], and sets the bucket's time back to the command's.
     ResetTime(Vec<Write>),
 }
 

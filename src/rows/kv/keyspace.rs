@@ -22,7 +22,7 @@ const BUCKET: u8 = 2;
 const ROW: u8 = 3;
 /// Length of what precedes the expiring row's name in the name of its expiry row: time, table.
 const EXPIRY_PREFIX_BYTES: usize = 9;
-/// Stands in the place of the table in the expiry row of a key whose trigger has failed. Since cluster version 7.
+/// Stands in the place of the table in the expiry row of a key whose trigger has failed.
 const POSTPONED: u8 = 0x81;
 /// Length of what precedes a row's name: kind, bucket, table.
 const ROW_PREFIX_BYTES: usize = 10;
@@ -54,7 +54,7 @@ pub enum Table {
     /// Name of a read-only script to nothing. A node looks here to know that it need not send a call to the
     /// leader.
     Readonly = 10,
-    /// The `App` that requests read, its `Manifest`, its declared jobs and its endpoints. Since cluster version 3, like the rest.
+    /// The `App` that requests read, its `Manifest`, its declared jobs and its endpoints.
     App = 11,
     /// Path to `File`: the static files of the app.
     File = 12,
@@ -72,15 +72,15 @@ pub enum Table {
     Queue = 18,
     /// One row with an empty name: the `Scheduler`.
     Scheduler = 19,
-    /// The `Catalog` of indexes, and under an index's number its statistics and counts. Since cluster version 4, like the rest.
+    /// The `Catalog` of indexes, and under an index's number its statistics and counts.
     Index = 20,
     /// An index's number, a record's fields and its key, to a flag.
     Entry = 21,
     /// Script name to `Migration`.
     Migration = 22,
-    /// In the directory: the name of each bucket that does not serve clients, to nothing. Since cluster version 5.
+    /// In the directory: the name of each bucket that does not serve clients, to nothing.
     Unserved = 23,
-    /// In the directory: the birth of a bucket that has left and whose name is free, to its next URLs. Since cluster version 6.
+    /// In the directory: the birth of a bucket that has left and whose name is free, to its next URLs.
     Forgotten = 24,
 }
 
@@ -164,14 +164,12 @@ impl Row {
         Row { table: Table::Node, name: Bytes::copy_from_slice(&id.to_be_bytes()) }
     }
 
-    /// The row of the cluster's version in the directory. Node ids begin with 1, so it is the row of no node. Binaries of
-    /// version 1 keep it with the others.
+    /// The row of the cluster's version in the directory. Node ids begin with 1, so it is the row of no node.
     pub fn cluster_version() -> Self {
         Row::node(0)
     }
 
-    /// The directory's row for a deleted bucket that was ahead of the log. It has no table of its own, because `backup verify`
-    /// of earlier releases would mark a backup with an unknown table as corrupt.
+    /// The directory's row for a deleted bucket that was ahead of the log.  The directory has no policy, so it uses that table.
     pub fn last_revision(bucket: &str) -> Self {
         Row::named(Table::Policy, bucket)
     }

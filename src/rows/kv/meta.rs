@@ -37,13 +37,13 @@ pub struct BucketMeta {
     pub counts: Counts,
     /// The sum of the digests of all rows: replicas with equal rows have equal sums.
     pub digest: u128,
-    /// Set once it takes part in a move or an in-place restore. Since cluster version 5.
+    /// Set once it takes part in a move or an in-place restore.
     #[serde(skip)]
     pub placed: Option<Box<Placement>>,
 }
 
 impl BucketMeta {
-    /// Encodes the row. That of a bucket which never moved keeps the layout that every release reads.
+    /// Encodes the row. That of a bucket which never moved keeps the shorter layout.
     pub fn encode(&self) -> Result<Vec<u8>> {
         encoding::encode_extended(WITH_PLACEMENT, self, self.placed.as_ref())
     }

@@ -140,8 +140,7 @@ pub struct LogPosition {
     pub write: u64,
 }
 
-/// The state to which a bucket is being restored. It is stored in place of a [`LogPosition`], so that the commands of release 0.5
-/// can still read the placement.
+/// The state to which a bucket is being restored. It is stored in place of a [`LogPosition`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Point {
     /// The bucket's revision in the backup.
@@ -163,7 +162,7 @@ impl From<Point> for LogPosition {
 }
 
 impl Placement {
-    /// The point of an unfinished restore, unless release 0.5 has begun it.
+    /// The point of an unfinished restore, if it has recorded one.
     pub fn restore_point(&self) -> Option<Point> {
         let State::Restoring(_, done) = &self.state else { return None };
         Some(Point::from(done.log)).filter(|point| point.revision > 0)

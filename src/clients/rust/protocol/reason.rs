@@ -1,6 +1,6 @@
 //! Reasons: they tell apart the errors that share a code, so that no client has to read messages.
 
-use crate::codes::{Classify, ErrorCode};
+use crate::codes::Classify;
 
 /// The reason of an error. Clients depend on the names: never change one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,54 +32,20 @@ pub enum ErrorReason {
     TriggerRejected,
 }
 
-/// Each reason with its name, and with the code and the beginning of the message by which earlier releases report it.
-/// Their clients match these phrases too, so the messages must keep them.
-const REASONS: &[(ErrorReason, &str, ErrorCode, &[&str])] = &[
-    (ErrorReason::Election, "election", ErrorCode::NoLeader, &["no leader: "]),
-    (ErrorReason::HeadersDiffer, "headers_differ", ErrorCode::IdempotencyMismatch, &[]),
-    (ErrorReason::IndexRejected, "index_rejected", ErrorCode::Invalid, &["rejected by index `"]),
-    (
-        ErrorReason::RetentionInvalid,
-        "retention_invalid",
-        ErrorCode::Invalid,
-        &["X-Kvdb-Idempotency-Ttl"],
-    ),
-    (
-        ErrorReason::RoleMissing,
-        "role_missing",
-        ErrorCode::Forbidden,
-        &[
-            "this needs the secret key, or a token with `",
-            "this needs the admin key, or a cluster token with `",
-        ],
-    ),
-    (
-        ErrorReason::TicketInvalid,
-        "ticket_invalid",
-        ErrorCode::Unauthorized,
-        &["the ticket was used"],
-    ),
-    (
-        ErrorReason::TransactionTooLarge,
-        "transaction_too_large",
-        ErrorCode::TooLarge,
-        &["the writes of a transaction"],
-    ),
-    (ErrorReason::TriggerRejected, "trigger_rejected", ErrorCode::Invalid, &[]),
-    (ErrorReason::UnknownRoute, "unknown_route", ErrorCode::PathNotFound, &["no such path"]),
-    (
-        ErrorReason::LockHeld,
-        "lock_held",
-        ErrorCode::Conflict,
-        &["the lock is held", "the lock is still held"],
-    ),
-    (ErrorReason::LockLost, "lock_lost", ErrorCode::Conflict, &["the token has expired"]),
-    (
-        ErrorReason::ReceiptOutdated,
-        "receipt_outdated",
-        ErrorCode::Conflict,
-        &["the receipt is outdated"],
-    ),
+/// Each reason with its name.
+const REASONS: &[(ErrorReason, &str)] = &[
+    (ErrorReason::Election, "election"),
+    (ErrorReason::HeadersDiffer, "headers_differ"),
+    (ErrorReason::IndexRejected, "index_rejected"),
+    (ErrorReason::RetentionInvalid, "retention_invalid"),
+    (ErrorReason::RoleMissing, "role_missing"),
+    (ErrorReason::TicketInvalid, "ticket_invalid"),
+    (ErrorReason::TransactionTooLarge, "transaction_too_large"),
+    (ErrorReason::TriggerRejected, "trigger_rejected"),
+    (ErrorReason::UnknownRoute, "unknown_route"),
+    (ErrorReason::LockHeld, "lock_held"),
+    (ErrorReason::LockLost, "lock_lost"),
+    (ErrorReason::ReceiptOutdated, "receipt_outdated"),
 ];
 
 impl ErrorReason {
@@ -93,19 +59,12 @@ impl ErrorReason {
     /// Its name in responses.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        REASONS.iter().find(|(reason, ..)| *reason == self).map_or("", |(_, name, ..)| name)
+        REASONS.iter().find(|(reason, _)| *reason == self).map_or("", |(_, name)| name)
     }
 
-    /// Reads the reason of a response. Only here does a client look at the message, because older nodes send no reason.
+    /// The reason with this name, if this version knows it.
     #[must_use]
-    pub fn parse(sent: Option<&str>, code: &str, message: &str) -> Option<Self> {
-        let found = REASONS.iter().find(|(_, name, own_code, phrases)| match sent {
-            Some(sent) => sent == *name,
-            None => {
-                code == own_code.as_str()
-                    && phrases.iter().any(|phrase| message.starts_with(phrase))
-            }
-        });
-        found.map(|(reason, ..)| *reason)
+    pub fn parse(name: &str) -> Option<Self> {
+        REASONS.iter().find(|(_, own)| *own == name).map(|(reason, _)| *reason)
     }
 }

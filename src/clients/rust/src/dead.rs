@@ -7,7 +7,7 @@ use crate::error::Result;
 use crate::paths;
 use crate::queue::{Queue, id_pair};
 
-/// A job that has used up its attempts. KVdb 0.5 stored only its ID and payload.
+/// A job that has used up its attempts. An old one may have only its ID and payload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DeadLetter {

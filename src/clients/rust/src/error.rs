@@ -72,8 +72,8 @@ impl ClientError {
     /// A conflict with the reason of this name, as a node would have sent it.
     pub(crate) fn conflict(name: &str, message: &str) -> Self {
         let mut error = Self::refused(ErrorCode::Conflict, message);
-        if let ClientError::Refused { reason, code, .. } = &mut error {
-            *reason = ErrorReason::parse(Some(name), code, message);
+        if let ClientError::Refused { reason, .. } = &mut error {
+            *reason = ErrorReason::parse(name);
         }
         error
     }
@@ -162,29 +162,10 @@ impl ClientError {
         }
     }
 
-    /// Returns true if the node has no such route, as a node of an older version.
+    /// Returns true if the node has no such route, as opposed to a missing resource.
     #[must_use]
     pub fn is_unknown_route(&self) -> bool {
         self.reason() == Some(ErrorReason::UnknownRoute)
-    }
-
-    /// Replaces the message of an unknown route with one that says which version has it.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn if_unknown_route(self, remedy: &str) -> Self {
-        match self {
-            ClientError::Refused { status, .. } if self.is_unknown_route() => {
-                // Without the code, no caller can take it for a missing resource.
-                ClientError::Refused {
-                    status,
-                    code: String::new(),
-                    reason: None,
-                    message: remedy.to_owned(),
-                    applied: Applied::No,
-                }
-            }
-            other => other,
-        }
     }
 }
 

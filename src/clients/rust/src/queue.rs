@@ -127,7 +127,7 @@ impl Queue {
             .id)
     }
 
-    /// Like [`Queue::push_with`], with your own ID or a backoff. Both need KVdb 0.6.
+    /// Like [`Queue::push_with`], with your own ID or a backoff.
     pub async fn push_job(
         &self,
         payload: impl Into<Bytes>,
@@ -175,7 +175,7 @@ impl Queue {
         self.settle("nack", receipt, &rest).await
     }
 
-    /// Returns a job to the queue without using an attempt. It needs KVdb 0.6.
+    /// Returns a job to the queue without using an attempt.
     pub async fn defer(&self, receipt: &str, delay: Duration) -> Result<()> {
         self.settle("defer", receipt, &format!("&delay={}", delay.as_secs_f64())).await
     }

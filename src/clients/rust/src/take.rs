@@ -38,8 +38,7 @@ struct Taken {
     payload: String,
     payload_base64: Option<String>,
     #[serde(default)]
-    lease_ended: bool,
-    alone: Option<bool>,
+    alone: bool,
 }
 
 /// The means to find a job that nobody will run.
@@ -192,10 +191,9 @@ impl Queue {
         if response.status == StatusCode::NO_CONTENT {
             return Ok(None);
         }
-        let Taken { id, receipt, attempt, payload, payload_base64, lease_ended, alone } =
+        let Taken { id, receipt, attempt, payload, payload_base64, alone } =
             self.bucket.parse(response)?;
         let payload = self.payload(payload, payload_base64)?;
-        // Nodes of 0.7 do not say if the job has an attempt to spare.
-        Ok(Some((Job { id, receipt, attempt, payload }, alone.unwrap_or(lease_ended))))
+        Ok(Some((Job { id, receipt, attempt, payload }, alone)))
     }
 }

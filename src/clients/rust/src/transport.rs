@@ -470,7 +470,7 @@ impl Transport {
         if is_json && let Ok(ErrorBody { error }) = serde_json::from_slice(&answer.body) {
             return Err(ClientError::Refused {
                 status: status.as_u16(),
-                reason: ErrorReason::parse(error.reason.as_deref(), &error.code, &error.message),
+                reason: error.reason.as_deref().and_then(ErrorReason::parse),
                 code: error.code,
                 message: error.message,
                 applied: applied.unwrap_or(Applied::Unknown),

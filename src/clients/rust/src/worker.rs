@@ -36,7 +36,7 @@ type LeaseWatch = watch::Receiver<Option<Duration>>;
 pub enum JobError {
     /// The attempt has failed with this text, which a dead letter keeps.
     Failed(String),
-    /// The job runs again after this time, and uses no attempt. With KVdb 0.5, it does use one.
+    /// The job runs again after this time, and uses no attempt.
     Defer(Duration),
 }
 
@@ -235,10 +235,7 @@ impl Worker {
                 Err(JobError::Failed(text)) => {
                     queue.nack_with(receipt, self.delay(job), text).await
                 }
-                Err(JobError::Defer(delay)) => match queue.defer(receipt, *delay).await {
-                    Err(error) if error.is_unknown_route() => queue.nack(receipt, *delay).await,
-                    deferred => deferred,
-                },
+                Err(JobError::Defer(delay)) => queue.defer(receipt, *delay).await,
             };
             match settled {
                 Err(error) if error.is_outage() => self.report_outage(&error, &mut is_reported),

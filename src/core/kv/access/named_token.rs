@@ -12,7 +12,6 @@ use crate::kv::policy::KeyHash;
 use crate::kv::response::Response;
 use crate::kv::role::Role;
 use crate::kv::transaction::Transaction;
-use crate::version;
 
 /// A request for a named token.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,7 +31,6 @@ pub struct NamedToken {
 impl NamedToken {
     /// Stores the token, and responds with its ID.
     pub fn create(&self, txn: &mut Transaction, seed: u64) -> Result<Response> {
-        version::require(version::TEAMS, txn.cluster_version()?)?;
         let is_of_cluster = txn.bucket() == DIRECTORY;
         if !is_of_cluster && txn.policy()?.secret_key.is_none() {
             return Err(Error::Conflict(

@@ -14,7 +14,6 @@ use crate::kv::limits::TTL_SECONDS_MAX;
 use crate::kv::policy::{AccessKey, KeyHash, PolicyPatch};
 use crate::kv::response::Response;
 use crate::kv::transaction::Transaction;
-use crate::version;
 
 /// A rotation of one key.
 #[derive(Clone, PartialEq, Eq)]
@@ -44,7 +43,6 @@ impl fmt::Debug for Rotation {
 impl Rotation {
     /// Replaces the key. A retry finds the new value in place, and changes nothing.
     pub(in crate::kv) fn run(&self, txn: &mut Transaction) -> Result<Response> {
-        version::require(version::TEAMS, txn.cluster_version()?)?;
         if !(1..=TTL_SECONDS_MAX).contains(&self.overlap) {
             return Err(Error::invalid(format!(
                 "`overlap` is 1 to {TTL_SECONDS_MAX} seconds. To end a key at once, use `kvdb bucket change`"

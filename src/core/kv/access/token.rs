@@ -53,7 +53,7 @@ pub struct Token {
     pub expires_at: u64,
     /// The number of the signing key that signed it.
     pub signing_key: u64,
-    /// Set unless it is signed. Since cluster version 4.
+    /// Set unless it is signed.
     #[serde(skip)]
     pub holder: Option<Holder>,
 }

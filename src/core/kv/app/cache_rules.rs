@@ -1,4 +1,4 @@
-//! The paths whose responses an app lets nodes cache: `[cache]` in `app.toml`. They have a row from cluster version 5 on.
+//! The paths whose responses an app lets nodes cache: `[cache]` in `app.toml`. They have a row of their own.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,10 +7,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{covers, is_under, normalize_path};
+use crate::encoding;
 use crate::error::Result;
 use crate::kv::keyspace::{Row, Table};
 use crate::kv::transaction::{Transaction, decode_cache};
-use crate::{encoding, version};
 
 /// Maximum headers and cookies of a rule, and maximum bytes of each name.
 const NAMES_MAX: usize = 16;
@@ -120,6 +120,5 @@ pub(super) fn write(txn: &mut Transaction, rules: &CacheRules) -> Result<()> {
     if read(txn)?.as_deref() == rules {
         return Ok(());
     }
-    version::require(version::CACHE, txn.cluster_version()?)?;
     txn.put_row(row(), rules.map(encoding::encode).transpose()?.map(Into::into))
 }

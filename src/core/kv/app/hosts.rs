@@ -6,7 +6,6 @@ use std::fmt;
 
 use crate::encoding;
 use crate::error::{Error, Missing, Result};
-use crate::kv::app;
 use crate::kv::id::{BucketId, DIRECTORY};
 use crate::kv::keyspace::{Row, Table};
 use crate::kv::limits::HOSTS_MAX;
@@ -113,7 +112,6 @@ pub fn bind(
     host: &HostName,
     bucket: Option<&BucketName>,
 ) -> Result<Response> {
-    app::check_version(directory)?;
     let old = directory.row(&host.row())?;
     let new = match bucket {
         // Not from the overlay, where a bucket that is being created has no number yet.

@@ -22,8 +22,8 @@ use serde::{Deserialize, Serialize};
 use super::keyspace::{Row, Table};
 use super::name::ScriptName;
 use super::transaction::Transaction;
+use crate::encoding;
 use crate::error::{Error, Result};
-use crate::{encoding, version};
 
 /// The settings that requests need. `AppConfig` describes them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -134,10 +134,7 @@ impl Callers {
             _ if Callers::of(txn, name)? == *self => return Ok(()),
             Callers::Anyone => None,
             Callers::Owner => Some(Vec::new()),
-            Callers::Tokens(names) => {
-                version::require(version::SCRIPT_TOKENS, txn.cluster_version()?)?;
-                Some(encoding::encode_as(TOKEN_NAMES, names)?)
-            }
+            Callers::Tokens(names) => Some(encoding::encode_as(TOKEN_NAMES, names)?),
         };
         txn.put_row(Row::named(Table::Private, name.as_str()), value.map(Into::into))
     }
@@ -151,12 +148,6 @@ pub(super) fn check_not_main(txn: &mut Transaction, name: &ScriptName) -> Result
         ))),
         _ => Ok(()),
     }
-}
-
-/// Fails if a member may run a binary that does not know the tables of apps.
-pub(super) fn check_version(txn: &mut Transaction) -> Result<()> {
-    let cluster = txn.cluster_version()?;
-    version::require(version::APPS, cluster)
 }
 
 /// Fails unless the bucket has a secret key. Without one, anyone could be its owner.

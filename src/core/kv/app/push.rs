@@ -159,7 +159,6 @@ pub fn describe(txn: &mut Transaction) -> Result<Option<AppInfo>> {
 impl Push {
     /// Writes what differs. A push that changes nothing keeps the version and the message.
     pub(in crate::kv) fn run(&self, txn: &mut Transaction) -> Result<Response> {
-        app::check_version(txn)?;
         app::check_secret_key(txn)?;
         let (old_app, old) = (App::read(txn)?, Manifest::read(txn)?);
         let old_version = old_app.as_ref().map_or(0, |app| app.version);

@@ -3,11 +3,11 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::encoding;
 use crate::error::Result;
 use crate::kv::keyspace::{Row, Table};
 use crate::kv::limits::PUSHES_KEPT;
 use crate::kv::transaction::Transaction;
-use crate::{encoding, version};
 
 /// A push that changed the app.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -31,11 +31,8 @@ pub fn read(txn: &mut Transaction) -> Result<Vec<PastPush>> {
     txn.row(&row())?.map_or(Ok(Vec::new()), |row| encoding::decode("app history", &row))
 }
 
-/// Adds the push of this transaction, if the cluster's version has the history.
+/// Adds the push of this transaction.
 pub(in crate::kv) fn add(txn: &mut Transaction, by: String, message: String) -> Result<()> {
-    if txn.cluster_version()? < version::TEAMS {
-        return Ok(());
-    }
     let mut pushes = read(txn)?;
     pushes.push(PastPush { version: txn.revision(), time: txn.now(), by, message });
     pushes.drain(..pushes.len().saturating_sub(PUSHES_KEPT));

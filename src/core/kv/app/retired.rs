@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use crate::encoding;
 use crate::error::Result;
 use crate::kv::app::App;
 use crate::kv::keyspace::{Row, Table};
 use crate::kv::limits::{FILES_BYTES_MAX, FILES_MAX};
 use crate::kv::transaction::Transaction;
-use crate::{encoding, version};
 
 /// Seconds for which they stay, unless `app.toml` says otherwise.
 const KEEP_DEFAULT: u32 = 86_400;
@@ -35,8 +35,7 @@ pub(in crate::kv) fn update(
     removed: impl Iterator<Item = (String, u64)>,
     is_current: impl Fn(&str) -> bool,
 ) -> Result<()> {
-    let may_keep = txn.cluster_version()? >= version::WEB;
-    let (now, keep) = (txn.now(), if may_keep { keep.unwrap_or(KEEP_DEFAULT) } else { 0 });
+    let (now, keep) = (txn.now(), keep.unwrap_or(KEEP_DEFAULT));
     let mut stored = BTreeMap::new();
     for (name, value) in txn.rows(Table::App, ROW_PREFIX.as_bytes())? {
         let path = String::from_utf8_lossy(name.get(ROW_PREFIX.len()..).unwrap_or_default());

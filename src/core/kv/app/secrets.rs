@@ -107,7 +107,6 @@ pub(in crate::kv) fn set(
     name: &SecretName,
     value: Option<Bytes>,
 ) -> Result<Response> {
-    app::check_version(txn)?;
     app::check_secret_key(txn)?;
     match (get(txn, name)?, &value) {
         (_, Some(value)) if value.is_empty() => {

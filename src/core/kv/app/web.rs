@@ -1,16 +1,16 @@
-//! The settings of an app that only some requests need. They have a row of their own, from cluster version 4 on.
+//! The settings of an app that only some requests need. They have a row of their own.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
 use super::headers::{self, Sender};
+use crate::encoding;
 use crate::error::{Error, Result};
 use crate::kv::app::{self, normalize_path};
 use crate::kv::keyspace::{Row, Table};
 use crate::kv::record::is_media_type;
 use crate::kv::transaction::Transaction;
-use crate::{encoding, version};
 
 /// Maximum size of all rules for headers, in bytes.
 const HEADERS_BYTES_MAX: usize = 16 << 10;
@@ -44,7 +44,6 @@ impl Web {
         if Web::read(txn)? == *self {
             return Ok(());
         }
-        version::require(version::WEB, txn.cluster_version()?)?;
         let row =
             Some(self).filter(|web| **web != Web::default()).map(encoding::encode).transpose()?;
         txn.put_row(Web::row(), row.map(Into::into))

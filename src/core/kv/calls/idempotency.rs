@@ -61,8 +61,6 @@ struct Parts {
     cookie_key: [u8; 32],
     /// The headers that a script sees.
     headers: Option<Arc<[(SmolStr, SmolStr)]>>,
-    /// The key as earlier releases compute it, where that differs.
-    earlier: Vec<IdempotencyKey>,
 }
 
 /// The request headers on which the response of a script may depend. A caller with other values may be another user.
@@ -97,10 +95,9 @@ pub struct CallerUse {
     pub signer: Option<Signer>,
 }
 
-/// The context is stored as a last header of the response. So the record keeps the format and the digest of 0.2, and retries
-/// are replayed across versions in both directions.
+/// The context is stored as a last header of the response, so a record without one has the same layout.
 const CONTEXT: &str = "x-kvdb-context";
-/// Further headers of a stored response, which every release leaves out of a replay: the [`HeaderUse`] with a digest of
+/// Further headers of a stored response, which a replay leaves out: the [`HeaderUse`] with a digest of
 /// those headers, and the encrypted values of `Set-Cookie`.
 const HEADERS: &str = "x-kvdb-context-headers";
 const COOKIES: &str = "x-kvdb-context-cookies";
@@ -141,15 +138,7 @@ impl IdempotencyKey {
             hardened: None,
             cookie_key: Sha256::new_with_prefix(COOKIES).chain_update(request).finalize().into(),
             headers: None,
-            earlier: Vec::new(),
         })))
-    }
-
-    /// Also accepts the record that an earlier release made under this form of the key.
-    #[must_use]
-    pub fn or_earlier(mut self, earlier: IdempotencyKey) -> Self {
-        self.0.earlier.push(earlier);
-        self
     }
 
     /// Makes retries differ if these headers do, as far as the script reads them.
@@ -219,9 +208,7 @@ impl IdempotencyKey {
 
     /// Makes retries differ if these inputs of a script do.
     #[must_use]
-    pub fn with_context<'p>(mut self, parts: impl Iterator<Item = &'p [u8]> + Clone) -> Self {
-        let earlier = self.0.earlier.drain(..).map(|earlier| earlier.with_context(parts.clone()));
-        self.0.earlier = earlier.collect();
+    pub fn with_context<'p>(mut self, parts: impl Iterator<Item = &'p [u8]>) -> Self {
         let mut hash = Sha256::new_with_prefix(self.0.digest);
         for part in parts {
             hash.update((part.len() as u64).to_le_bytes());
@@ -357,10 +344,7 @@ fn decode_response(
             Some(own) => digest == **own,
             None => return Ok(Lookup::NeedsSlowDigest),
         },
-        context => {
-            let mut forms = [idempotency_key].into_iter().chain(&idempotency_key.0.earlier);
-            forms.any(|form| form.matches(&digest, context))
-        }
+        context => idempotency_key.matches(&digest, context),
     };
     let corrupt = |error: &dyn std::fmt::Display| Error::corrupt("recorded answer", error);
     let headers = headers.map(|text| serde_json::from_str::<(HeaderUse, String)>(&text));
@@ -425,7 +409,6 @@ pub fn record_rows(
 
 /// Encrypts the cookies of a response that is about to be recorded, and notes the request headers on which it depends.
 fn bind_to_caller(
-    txn: &mut Transaction,
     answer: &mut Response,
     key: &IdempotencyKey,
     CallerUse { headers: used, signer }: &CallerUse,
@@ -439,7 +422,7 @@ fn bind_to_caller(
     });
     answer.headers.extend(unsigned.map(|digest| (UNSIGNED.to_owned(), digest)));
     let has_cookies = answer.headers.iter().any(|(name, _)| name == SET_COOKIE);
-    if has_cookies && txn.cluster_version()? >= crate::version::HIDDEN_SECRETS {
+    if has_cookies {
         let cookies = answer.headers.extract_if(.., |(name, _)| name == SET_COOKIE);
         let cookies: String = cookies.map(|(_, value)| value + "\n").collect();
         let (cipher, nonce) = key.cipher(used, expires_at);
@@ -471,7 +454,6 @@ pub fn record_response(
     txn.move_expiry(&row, old.map(|old| old.expires_at), Some(expires_at))?;
     let mut answer = answer.clone();
     bind_to_caller(
-        txn,
         &mut answer,
         idempotency_key,
         &used.unwrap_or(CallerUse { headers: HeaderUse::NONE, signer: None }),

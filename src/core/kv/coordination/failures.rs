@@ -116,7 +116,7 @@ fn postpone(jobs: &mut Jobs<'_>, mut job: Job, now: u64) -> Result<FailingJob> {
     let pause = match now.saturating_sub(since) {
         _ if job.times_failed() < job.attempts.max(2) || mutant::is(Mutant::QueueNeverPauses) => 0,
         age if is_bad => age.saturating_mul(4).clamp(10 * SECOND, 10 * MINUTE),
-        // Released consumers expect all jobs to be due after a short outage.
+        // Consumers expect all jobs to be due after a short outage.
         ..MINUTE if !others.is_empty() && count < PROMPT_RETRIES_MAX => 0,
         age => (age / 2).clamp(SECOND, MINUTE),
     };

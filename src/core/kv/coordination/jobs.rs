@@ -19,7 +19,6 @@ use crate::error::Result;
 use crate::kv::name::Key;
 use crate::kv::transaction::derived::queue_counts::{DIGITS, leading_number};
 use crate::kv::transaction::{Lifetime, ListRange, Transaction};
-use crate::version;
 
 pub(super) const ID_BYTES_MAX: usize = 128;
 /// A unique index would reject a value that begins like JSON and then goes on.
@@ -155,7 +154,7 @@ fn position_of(receipt: &str) -> Option<String> {
     Some(format!("{}{:0DIGITS$}", positions_of(receipt.rsplit_once('.')?.1)?, 1))
 }
 
-/// Returns the three keys and values that stand for a compact job in an export, so that every release can import it.
+/// Returns the three keys and values that stand for a compact job in an export, whose format has only that form.
 pub fn expand(key: &[u8], value: &Bytes) -> Option<[(String, Bytes); 3]> {
     let key = value.starts_with(COMPACT).then(|| str::from_utf8(key).ok())??;
     let (name, rest) = key.split_once(QUEUE)?;
@@ -321,8 +320,7 @@ impl Jobs<'_> {
         let policy = self.txn.policy()?;
         Ok(job.payload.as_ref().is_some_and(|payload| payload.len() <= COMPACT_BYTES_MAX)
             && !self.txn.has_node_quota()
-            && (policy.max_keys, policy.max_bytes) == (0, 0)
-            && self.txn.cluster_version()? >= version::QUEUES)
+            && (policy.max_keys, policy.max_bytes) == (0, 0))
     }
 
     /// Writes a job at its position. One that has three keys keeps them.
@@ -359,25 +357,23 @@ impl Jobs<'_> {
     pub(super) fn bury(&mut self, job: &Job, cause: Cause<'_>, now: u64) -> Result<usize> {
         let (payload, id) = (self.remove(job)?, self.unused_id("dead", &job.id)?);
         self.set("dead", &id, &payload)?;
-        if self.txn.cluster_version()? >= version::QUEUES {
-            let error = match cause {
-                Cause::Failed(error) => error,
-                Cause::Replaced => Some("replaced by a push"),
-            };
-            let error = error.map(|error| match self.txn.check_ceiling() {
-                Ok(()) => abridged(error, ERROR_BYTES_MAX),
-                Err(_) => abridged(error, SHORT_ERROR_BYTES_MAX).replace(char::is_control, " "),
-            });
-            let failure = Failure {
-                error,
-                failed_at: Some(now),
-                attempts: Some(job.attempts),
-                backoff: job.backoff,
-                is_replaced: cause == Cause::Replaced,
-            };
-            let key = self.key("failure", &id)?;
-            set_json(self.txn, &key, &failure, Lifetime::Unlimited)?;
-        }
+        let error = match cause {
+            Cause::Failed(error) => error,
+            Cause::Replaced => Some("replaced by a push"),
+        };
+        let error = error.map(|error| match self.txn.check_ceiling() {
+            Ok(()) => abridged(error, ERROR_BYTES_MAX),
+            Err(_) => abridged(error, SHORT_ERROR_BYTES_MAX).replace(char::is_control, " "),
+        });
+        let failure = Failure {
+            error,
+            failed_at: Some(now),
+            attempts: Some(job.attempts),
+            backoff: job.backoff,
+            is_replaced: cause == Cause::Replaced,
+        };
+        let key = self.key("failure", &id)?;
+        set_json(self.txn, &key, &failure, Lifetime::Unlimited)?;
         Ok(payload.len())
     }
 

@@ -8,7 +8,6 @@ use crate::kv::permission::Permission::{self, Delete, Enumerate, Read, Write};
 use crate::kv::transaction::Transaction;
 use crate::kv::transaction::derived::coordinated::{Take, Takes};
 use crate::mutant::{self, Mutant};
-use crate::version;
 
 const TTL_DEFAULT: u64 = 30;
 const ATTEMPTS_DEFAULT: u64 = 5;
@@ -81,7 +80,6 @@ pub(super) fn push(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> R
         None => ((caller.stamp)(caller.now), None),
         Some(_) => {
             let id = id_of(call)?;
-            version::require(version::QUEUES, jobs.txn.cluster_version()?)?;
             let is_duplicate = !free_id(&mut jobs, &id, payload, caller.now)?;
             (id, Some(is_duplicate))
         }

@@ -16,14 +16,13 @@ use crate::encoding;
 use crate::error::{Error, Result};
 use crate::kv::keyspace::{Row, Table};
 use crate::kv::triggers::definition::Triggers;
-use crate::version;
 
 const NAME_BYTES_MAX: usize = 64;
 /// The layout of a catalog that is followed by the rules of each index: those in effect, and those in its definition.
 const WITH_RULES: u8 = 5;
-/// The layout of a catalog that is followed by those rules and by the triggers.
+/// The layout that is written: the catalog is followed by those rules and by the triggers.
 const WITH_TRIGGERS: u8 = 7;
-/// The commands of 0.4 cannot read those layouts. So if no entry depends on the rules, this suffix of `unicode` records them.
+/// In a stored catalog without either, this suffix of `unicode` stands for the second rules.
 const SECOND_RULES: &str = " rules 2";
 
 /// A valid name of an index.
@@ -148,23 +147,10 @@ impl Catalog {
         Row { table: Table::Index, name: Bytes::new() }
     }
 
-    pub(super) fn encode(&self, cluster: u32) -> Result<Vec<u8>> {
+    pub(super) fn encode(&self) -> Result<Vec<u8>> {
         let rules: Vec<_> =
             self.indexes.iter().map(|index| (index.rules, index.definition.rules)).collect();
-        if !self.triggers.is_empty() {
-            return encoding::encode_as(WITH_TRIGGERS, &(self, rules, &self.triggers));
-        }
-        let is_needed = |index: &Index| {
-            let may_mark = cluster >= version::MARKED_RULES && index.definition.ignores_rules();
-            (index.rules, index.definition.rules) != (Rules::First, None) && !may_mark
-        };
-        if self.indexes.iter().any(is_needed) {
-            return encoding::encode_extended(WITH_RULES, self, Some(rules));
-        }
-        let mut marked = self.clone();
-        let second = marked.indexes.iter_mut().filter(|index| index.rules == Rules::Second);
-        second.for_each(|index| index.unicode.push_str(SECOND_RULES));
-        encoding::encode(&marked)
+        encoding::encode_as(WITH_TRIGGERS, &(self, rules, &self.triggers))
     }
 
     pub(in crate::kv) fn decode(row: &[u8]) -> Result<Self> {

@@ -16,7 +16,6 @@ use crate::kv::limits::INDEXES_MAX;
 use crate::kv::record::Record;
 use crate::kv::response::Response;
 use crate::kv::transaction::Transaction;
-use crate::version;
 
 /// Maximum indexes whose rows wait for deletion. They make the catalog larger, which every write reads.
 const GARBAGE_MAX: usize = 256;
@@ -146,14 +145,10 @@ impl Catalog {
         is_staged: bool,
         default_rules: Option<Rules>,
     ) -> Result<u32> {
-        let cluster = txn.cluster_version()?;
         let rules = definition
             .rules
             .or(default_rules)
-            .unwrap_or_else(|| self.default_rules(name, definition, cluster));
-        if rules != Rules::First || definition.rules.is_some() {
-            version::require(version::INDEX_RULES, cluster)?;
-        }
+            .unwrap_or_else(|| self.default_rules(name, definition));
         let wanted = Definition { rules: Some(rules), ..definition.clone() };
         wanted.check()?;
         let is_usable =
@@ -174,23 +169,22 @@ impl Catalog {
     }
 
     /// The rules of a definition that names none.
-    fn default_rules(&self, name: &str, definition: &Definition, cluster: u32) -> Rules {
-        let newest = if cluster >= version::INDEX_RULES { Rules::Second } else { Rules::First };
+    fn default_rules(&self, name: &str, definition: &Definition) -> Rules {
         let mut versions = self.active(name).into_iter().chain(self.pending(name));
         // A renamed index keeps its rules too.
         let is_same = |index: &&Index| index.satisfies(definition);
         let renamed = || self.indexes.iter().find(is_same).filter(|_| self.active(name).is_none());
         match versions.find(is_same).or_else(renamed) {
             Some(same) => same.rules,
-            None if definition.needs_second_rules() => Rules::Second,
-            None if definition.has_quoted_name() => newest,
-            None => self.rules_of(name).unwrap_or(newest),
+            None if definition.needs_second_rules() || definition.has_quoted_name() => {
+                Rules::Second
+            }
+            None => self.rules_of(name).unwrap_or(Rules::Second),
         }
     }
 
     /// Starts a build, in place of any unfinished one. It takes the first step at once, which completes a small index.
     fn start(&mut self, txn: &mut Transaction, index: Index) -> Result<u32> {
-        version::require(version::INDEXES, txn.cluster_version()?)?;
         self.remove(|other| other.name == index.name && !other.is_active());
         // A push may replace all indexes of an app by others, so staged ones are counted apart.
         let is_peer = |other: &&Index| (other.is_staged && !other.is_active()) == index.is_staged;
@@ -254,9 +248,8 @@ pub fn declared(txn: &mut Transaction, in_app: bool) -> Result<BTreeMap<String, 
 /// Activates the indexes of a pushed app, and drops those that only the previous app had. Fails unless all are complete.
 pub fn switch(txn: &mut Transaction, wanted: &BTreeMap<String, Definition>) -> Result<()> {
     Catalog::update(txn, |catalog, txn| {
-        let cluster = txn.cluster_version()?;
         let rules: Vec<_> =
-            wanted.iter().map(|(name, own)| catalog.default_rules(name, own, cluster)).collect();
+            wanted.iter().map(|(name, own)| catalog.default_rules(name, own)).collect();
         catalog
             .remove(|index| (index.in_app || index.is_staged) && !wanted.contains_key(&index.name));
         for ((name, definition), rules) in wanted.iter().zip(rules) {

@@ -61,7 +61,7 @@ impl Definition {
             .any(|field| field.ignores_accents || !field.paths.iter().all(Path::is_bare))
     }
 
-    /// Returns true if it names no rules, and all rules give it the same entries. Release 0.4 can then read it.
+    /// Returns true if it names no rules, and all rules give it the same entries.
     pub fn ignores_rules(&self) -> bool {
         let is_simple = |field: &Field| {
             // The second rules differ where a path leads through a list.

@@ -20,7 +20,7 @@ pub(super) enum Json<'v> {
 impl<'v> Json<'v> {
     /// Returns `None` unless the value is a JSON object.
     pub(super) fn of_record(value: &'v [u8]) -> Option<Self> {
-        let value = value.strip_prefix("\u{feff}".as_bytes()).unwrap_or(value);
+        let value = crate::text::without_bom(value);
         let json: Json<'v> = crate::kv::json::parse(value).ok()?;
         (matches!(json, Json::Object(_)) && json.depth() <= JSON_DEPTH_MAX).then_some(json)
     }

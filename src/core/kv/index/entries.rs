@@ -43,7 +43,7 @@ pub(super) struct Entries {
 impl<'r> Parsed<'r> {
     pub(super) fn new(key: &'r [u8], record: &'r Record) -> Self {
         let json = Json::of_record(&record.value);
-        let text = record.value.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&record.value);
+        let text = crate::text::without_bom(&record.value);
         let is_malformed = json.is_none() && text.trim_ascii_start().starts_with(b"{");
         Parsed { key, json, is_malformed, expires: record.expires_at.is_some() }
     }

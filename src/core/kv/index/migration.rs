@@ -11,6 +11,7 @@ use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::encoding;
 use crate::error::{Error, Missing, Result};
 use crate::kv::app::App;
 use crate::kv::keyspace::{Row, Table, prefix_end};
@@ -18,7 +19,6 @@ use crate::kv::limits::{KEY_BYTES_MAX, MIGRATIONS_MAX};
 use crate::kv::name::ScriptName;
 use crate::kv::response::Response;
 use crate::kv::transaction::{ListRange, Transaction};
-use crate::{encoding, version};
 
 /// Maximum characters of a stored error.
 const ERROR_CHARS_MAX: usize = 2000;
@@ -188,7 +188,6 @@ pub(in crate::kv) fn change(
     start: Option<&Start>,
 ) -> Result<Response> {
     use MigrationState::Running;
-    version::require(version::INDEXES, txn.cluster_version()?)?;
     let old = Migration::read(txn, script.as_str())?;
     let all = Migration::list(txn)?;
     if old.is_none() && start.is_some() && all.len() >= MIGRATIONS_MAX {
@@ -212,7 +211,6 @@ pub(in crate::kv) fn change(
         new.sha256 = hex::encode(check_script(txn, script)?);
         // A mistyped prefix must not erase the record that keeps other keys from being migrated twice.
         if old.as_ref().is_some_and(|old| old.migrated > 0 && old.prefix != new.prefix)
-            && txn.cluster_version()? >= version::KEPT_MIGRATIONS
             && has_no_keys(txn, &new.prefix)?
         {
             return Response::json(&Migration { state: MigrationState::Done, ..new });

@@ -17,7 +17,6 @@ pub(in crate::kv) trait Rows {
     fn put_row(&mut self, row: Row, value: Option<Bytes>) -> Result<()>;
     fn write_row(&mut self, row: Row, old: Option<&Bytes>, value: Option<Bytes>) -> Result<()>;
     fn is_proposed(&self, row: &Row) -> bool;
-    fn cluster_version(&mut self) -> Result<u32>;
     fn is_alive(&mut self, expires_at: Option<u64>) -> bool;
     fn catalog(&mut self) -> Result<Option<Arc<Catalog>>>;
     fn cache_catalog(&mut self, written: Arc<Catalog>);
@@ -35,8 +34,7 @@ impl Catalog {
         let mut new = Catalog::clone(&old);
         let result = change(&mut new, txn)?;
         if new != *old {
-            let row = new.encode(txn.cluster_version()?)?;
-            txn.put_row(Catalog::row(), Some(row.into()))?;
+            txn.put_row(Catalog::row(), Some(new.encode()?.into()))?;
             txn.cache_catalog(Arc::new(new));
         }
         Ok(result)

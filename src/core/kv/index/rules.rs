@@ -8,7 +8,7 @@ use crate::error::{Error, Result};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "u64", into = "u64")]
 pub enum Rules {
-    /// The rules of release 0.4: a path ends at a list, and `words` leaves out numbers.
+    /// A path ends at a list, and `words` leaves out numbers.
     #[default]
     First = 1,
     /// Paths lead through lists, names can be quoted, and searches ignore invisible characters.

@@ -15,7 +15,7 @@ use crate::error::Result;
 use crate::kv::memory::MemoryStore;
 use crate::kv::{
     BucketId, BucketName, Command, CommandId, DIRECTORY, Effect, Finished, Grant, Key, Lifetime,
-    Overlay, Row, Transaction, Write, apply, store,
+    Overlay, Row, Transaction, apply, store,
 };
 
 const BUCKET: BucketId = BucketId(2);
@@ -32,10 +32,6 @@ struct Db {
 
 impl Db {
     fn new() -> Self {
-        Db::of_version("4")
-    }
-
-    fn of_version(version: &'static str) -> Self {
         let mut db = Db {
             store: Arc::default(),
             overlay: Overlay::default(),
@@ -44,11 +40,10 @@ impl Db {
             sequence: 0,
             now: 1,
         };
-        let version = Write { row: Row::cluster_version(), value: Some(version.into()) };
         let create = Effect::CreateBucket {
             name: BucketName::parse("b").unwrap(),
             rows: Vec::new(),
-            directory: vec![version],
+            directory: Vec::new(),
         };
         let create = db.command(DIRECTORY, CommandId::default(), create);
         apply(Arc::make_mut(&mut db.store), 1, BUCKET.0, &create).unwrap();

@@ -28,10 +28,6 @@ impl Rows for Transaction {
         self.is_proposed(row)
     }
 
-    fn cluster_version(&mut self) -> Result<u32> {
-        self.cluster_version()
-    }
-
     fn is_alive(&mut self, expires_at: Option<u64>) -> bool {
         self.is_alive(expires_at)
     }

@@ -14,8 +14,7 @@ use super::step::{CLAIM_MARGIN_MS, check_script};
 use super::table;
 use crate::error::{Error, Result};
 use crate::kv::limits::TTL_SECONDS_MAX;
-use crate::kv::{Response, Row, SecretName, Table, Transaction, app, secrets};
-use crate::version;
+use crate::kv::{Response, Row, SecretName, Table, Transaction, secrets};
 
 /// A change by the bucket's owner.
 #[derive(Clone, Debug, PartialEq)]
@@ -58,7 +57,6 @@ pub enum Cancelled {
 impl Change {
     /// Makes the change. `seed` is the source of a default idempotency key.
     pub fn run(&self, txn: &mut Transaction, seed: u64) -> Result<Response> {
-        app::check_version(txn)?;
         let key = hex::encode(Sha256::digest(seed.to_be_bytes()).split_at(16).0);
         let existing =
             |txn: &mut Transaction, id: &JobId| table::read(txn, id)?.ok_or_else(|| id.missing());
@@ -114,15 +112,9 @@ pub fn cancel(txn: &mut Transaction, id: &JobId) -> Result<Cancelled> {
 }
 
 fn build(txn: &mut Transaction, spec: &JobSpec, key: &str) -> Result<Job> {
-    if spec.secrets.is_some() {
-        version::require(version::HIDDEN_SECRETS, txn.cluster_version()?)?;
-    }
-    if spec.request.as_ref().is_some_and(|request| request.url.is_some()) {
-        version::require(version::WEB, txn.cluster_version()?)?;
-    }
     let mut job = spec.build((txn.now(), txn.clock()), key)?;
     // The occurrences of a repeating job do not belong to the request that once scheduled them.
-    if spec.cause.is_some() && !job.repeats() && txn.cluster_version()? >= version::TEAMS {
+    if spec.cause.is_some() && !job.repeats() {
         (job.cause, job.route) = (spec.cause, spec.route.clone());
     }
     Ok(job)
@@ -276,7 +268,7 @@ pub fn declare(
     for name in old.keys().chain(endpoints.keys()) {
         let new = endpoints.get(name).cloned().map(Endpoint::from);
         if new.as_ref() != old.get(name) {
-            let row = new.map(|new| new.encode(txn)).transpose()?;
+            let row = new.map(|new| new.encode()).transpose()?;
             txn.put_row(Endpoint::row(name), row.map(Bytes::from))?;
         }
     }

@@ -13,11 +13,11 @@ use url::Url;
 
 use super::request::{Request, checked_headers};
 use super::s3::S3;
+use crate::encoding;
 use crate::error::{Error, Result};
 use crate::kv::limits::BUCKET_SENDS_MAX;
 use crate::kv::percent::{URL_ESCAPED, is_unreserved};
 use crate::kv::{Row, SecretName, Table, Transaction, secrets};
-use crate::{encoding, version};
 
 /// Begins the name of an endpoint's row.
 const ROW_PREFIX: &str = "endpoint/";
@@ -117,12 +117,7 @@ impl Endpoint {
         Ok(Endpoint { per_minute, s3, ..endpoint })
     }
 
-    /// Its row, in the layout of release 0.3 if that knows all its settings.
-    pub(super) fn encode(&self, txn: &mut Transaction) -> Result<Vec<u8>> {
-        if self.per_minute.is_none() && self.s3.is_none() && !self.takes_any_url() {
-            return encoding::encode(self);
-        }
-        version::require(version::WEB, txn.cluster_version()?)?;
+    pub(super) fn encode(&self) -> Result<Vec<u8>> {
         encoding::encode_as(EXTENDED, &(self, self.per_minute, &self.s3))
     }
 

@@ -95,7 +95,7 @@ pub struct Job {
     pub(super) first_claim: Option<u64>,
     /// The cause of the last failure.
     pub error: Option<String>,
-    /// The request that created it, or that created the job that did. Since cluster version 4.
+    /// The request that created it, or that created the job that did.
     #[serde(skip)]
     pub cause: Option<TraceContext>,
     /// With `cause`: the route of that request, or the path of the script that it called.

@@ -101,7 +101,7 @@ pub fn immediate_send(txn: &mut Transaction, spec: &JobSpec, key: &str) -> Resul
     into_send(resolve(txn, work)?)
 }
 
-/// Masks a job's error, which release 0.3 may have stored with a secret in it.
+/// Masks a job's error, which may be stored with a secret in it.
 pub fn mask_error(mut info: JobInfo, secrets: &Secrets) -> JobInfo {
     info.error.iter_mut().for_each(|error| secrets.mask_text(error));
     info

@@ -83,7 +83,7 @@ fn list_ranges(field: &str) -> String {
         .join(",")
 }
 
-/// Fails for a step beyond its field, such as `*/90` for minutes, which runs every hour. Callers only warn: 0.3 accepted it.
+/// Fails for a step beyond its field, such as `*/90` for minutes, which runs every hour. Callers only warn: stored jobs have such steps.
 pub fn check_steps(pattern: &str) -> Result<()> {
     for (field, size) in pattern.split_whitespace().zip([60, 24, 31, 12, 7]) {
         let mut steps =

@@ -66,7 +66,7 @@ pub struct RequestSpec {
     /// Appended to the endpoint's URL.
     pub path: String,
     /// Appended to the path.
-    // Scripts may nest lists and tables. The HTTP API keeps its released schema, from which clients are generated.
+    // Scripts may nest lists and tables. The HTTP API has a flat schema, from which clients are generated.
     #[schemars(with = "BTreeMap<String, String>")]
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub query: BTreeMap<String, Value>,

@@ -3,12 +3,12 @@
 use bytes::Bytes;
 
 use super::model::{Job, JobId, Scheduler, State, Work};
+use crate::encoding;
 use crate::error::{Error, Result};
 use crate::kv::keyspace::prefix_end;
 use crate::kv::limits::{JOBS_BYTES_MAX, JOBS_MAX};
 use crate::kv::{BucketId, Row, Table, Transaction, View, store};
 use crate::mutant::{self, Mutant};
-use crate::{encoding, version};
 
 /// The place of a job's next step within its lane. The default is before all.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -65,12 +65,12 @@ impl Due {
     }
 }
 
-/// Returns true unless a lane is that of an endpoint. A script's lane is `/NAME`. Before cluster version 4, all had `""`.
+/// Returns true unless a lane is that of an endpoint. A script's lane is `/NAME`.  Stored jobs may also share the lane `""`.
 pub fn is_script_lane(lane: &str) -> bool {
     lane.is_empty() || lane.starts_with('/')
 }
 
-/// A job's due row, and the one that it has if it was written before cluster version 4.
+/// A job's due row, and the one that it has if it was stored in the lane `""`.
 fn due_rows(id: &JobId, job: &Job) -> Option<(Row, Row)> {
     let due = Due { wake: job.wake, id: Bytes::copy_from_slice(id.as_str().as_bytes()) };
     let row = |lane: &str| Row { table: Table::Due, name: due.name(lane).into() };
@@ -162,9 +162,7 @@ pub(super) fn update(
         let row = if row == former || txn.current(&row)?.is_some() { row } else { former };
         txn.replace_row(row, Some(&Bytes::new()), None)?;
     }
-    if let Some((row, former)) = new.and_then(|job| due_rows(id, &job)) {
-        let row =
-            if row == former || txn.cluster_version()? >= version::WEB { row } else { former };
+    if let Some((row, _)) = new.and_then(|job| due_rows(id, &job)) {
         txn.put_row(row, Some(Bytes::new()))?;
     }
     txn.replace_row(id.row(), stored.as_ref(), encoded)?;

@@ -11,7 +11,7 @@ use crate::encoding;
 use crate::error::Result;
 use crate::kv::memory::MemoryStore;
 use crate::kv::push::{Content, Push};
-use crate::kv::{BucketId, DIRECTORY, Overlay, PolicyPatch, Row, ScriptName, Store, Transaction};
+use crate::kv::{BucketId, Overlay, PolicyPatch, Row, ScriptName, Store, Transaction};
 
 const BUCKET: BucketId = BucketId(7);
 const START: u64 = 1_800_000_000_000;
@@ -32,7 +32,6 @@ impl Bucket {
     fn new() -> Self {
         let mut bucket =
             Bucket { store: MemoryStore::default(), revision: 1, now: START, cluster: "first" };
-        bucket.store.put(Row::cluster_version().encode(DIRECTORY), "3".into());
         let policy = PolicyPatch { secret_key: Some("s".to_owned()), ..PolicyPatch::default() };
         bucket.store.put(
             Row::policy().encode(BUCKET),
@@ -331,7 +330,7 @@ proptest! {
 }
 
 #[test]
-fn jobs_of_release_0_3_move_to_the_lanes_of_their_scripts() {
+fn jobs_of_the_shared_lane_move_to_the_lanes_of_their_scripts() {
     let mut bucket = Bucket::new();
     let lanes = |bucket: &Bucket| -> Vec<String> {
         Due::firsts(&bucket.store, BUCKET).unwrap().into_iter().map(|(lane, _)| lane).collect()
@@ -339,8 +338,14 @@ fn jobs_of_release_0_3_move_to_the_lanes_of_their_scripts() {
     for name in ["runs", "fails"] {
         bucket.put(name, json!({"script": "s"})).unwrap();
     }
+    let rows =
+        crate::kv::store::rows(&bucket.store, BUCKET, crate::kv::Table::Due, b"", None, false);
+    for name in rows.map(|row| row.unwrap().0).collect::<Vec<_>>() {
+        let row = |name| Row { table: crate::kv::Table::Due, name }.encode(BUCKET);
+        bucket.store.put(row(name.slice("/s".len()..)), bytes::Bytes::new());
+        bucket.store.delete(row(name));
+    }
     assert_eq!(lanes(&bucket), [""]);
-    bucket.store.put(Row::cluster_version().encode(DIRECTORY), "4".into());
     bucket.step("fails", 500);
     assert_eq!(lanes(&bucket), ["", "/s"]);
     bucket.step("runs", 200);
@@ -350,7 +355,7 @@ fn jobs_of_release_0_3_move_to_the_lanes_of_their_scripts() {
 }
 
 #[test]
-fn new_settings_need_cluster_version_4_and_are_stored_whole() {
+fn settings_are_stored_whole() {
     let s3 = json!({"region": "r", "access_key": "a", "secret_key": "${KEY}"});
     for config in [
         json!({"endpoints": {"e": {"url": "*"}}}),
@@ -369,9 +374,6 @@ fn new_settings_need_cluster_version_4_and_are_stored_whole() {
             replaces: None,
             cluster: bucket.cluster.to_owned(),
         };
-        let error = bucket.run(|txn| push.run(txn)).unwrap_err().to_string();
-        assert!(error.contains("needs cluster version 4"), "{config}: {error}");
-        bucket.store.put(Row::cluster_version().encode(DIRECTORY), "4".into());
         bucket.run(|txn| push.run(txn)).unwrap();
         assert_eq!(bucket.run(crate::kv::push::describe).unwrap().unwrap().config, push.config);
     }

@@ -67,13 +67,8 @@ pub enum Step {
     Reclaim(Move),
     /// Frees the name of a bucket that is away, at this epoch.
     Forget(u64),
-    /// Begins a restore, or begins an interrupted one again.
-    Restore {
-        /// A random number.
-        id: u64,
-        /// The bucket's epoch.
-        epoch: u64,
-    },
+    /// Never sent. It keeps the numbers of the next variants, which commands send.
+    Reserved,
     /// Ends a restore.
     Restored {
         /// That number.
@@ -83,7 +78,7 @@ pub enum Step {
         /// The backup's revision. That of another cluster's backup can be ahead of the bucket's.
         revision: u64,
     },
-    /// The same as `Restore`, but it records the point at once. Since cluster version 6.
+    /// Begins a restore, or begins an interrupted one again.
     RestoreTo {
         /// A random number.
         id: u64,
@@ -145,10 +140,7 @@ impl Step {
 
     /// Returns true for a step that ends the service. It depends on no row, so it may follow writes that are not applied yet.
     pub fn follows_writes(&self) -> bool {
-        matches!(
-            self,
-            Step::Close(_) | Step::Reopen(_) | Step::Restore { .. } | Step::RestoreTo { .. }
-        )
+        matches!(self, Step::Close(_) | Step::Reopen(_) | Step::RestoreTo { .. })
     }
 
     /// Checks the step's condition, and returns its change. `revision` is that of the command before it.
@@ -248,10 +240,9 @@ impl Step {
                 State::Serving
             }
             (Step::Reopen(of), State::Serving) if site.is_source_of(of) => State::Serving,
-            (
-                Step::Restore { id, epoch } | Step::RestoreTo { id, epoch, .. },
-                State::Serving | State::Restoring(..),
-            ) if *epoch == old.epoch => {
+            (Step::RestoreTo { id, epoch, .. }, State::Serving | State::Restoring(..))
+                if *epoch == old.epoch =>
+            {
                 let replaced_revision = match &old.state {
                     State::Restoring(interrupted, _) => interrupted.replaced_revision,
                     _ => revision,

@@ -301,7 +301,12 @@ fn the_simulation_catches_the_removal_of_each_condition() {
 
 /// Loads a backup until the restore could end, or at most this often.
 fn load(cell: &mut Cell, backup: &Cell, id: u64, loads: usize) {
-    cell.run(&Step::Restore { id, epoch: cell.meta().placement().epoch }).unwrap();
+    cell.run(&Step::RestoreTo {
+        id,
+        epoch: cell.meta().placement().epoch,
+        point: crate::kv::placement::Point { revision: 0, digest: 0 },
+    })
+    .unwrap();
     for _ in 0..loads {
         let Some(State::Restoring(_, done)) = cell
             .state()

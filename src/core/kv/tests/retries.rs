@@ -5,15 +5,11 @@ use smol_str::SmolStr;
 use super::*;
 use crate::error::Error;
 use crate::kv::idempotency::{CallerUse, HeaderUse, Limits, Lookup};
-use crate::kv::store::Store as _;
-use crate::version;
 
 const LIMITS: Limits = Limits { seconds: 60, records_max: 1, bytes_max: 1 << 20 };
 
-fn transaction(bucket: BucketId, cluster_version: u32) -> Transaction {
-    let mut store = MemoryStore::default();
-    store.put(Row::cluster_version().encode(DIRECTORY), cluster_version.to_string().into());
-    Transaction::new(Arc::new(store), bucket, Overlay::default(), 5000)
+fn transaction(bucket: BucketId) -> Transaction {
+    Transaction::new(Arc::new(MemoryStore::default()), bucket, Overlay::default(), 5000)
 }
 
 fn key(headers: &[(&str, &str)]) -> IdempotencyKey {
@@ -25,7 +21,7 @@ fn key(headers: &[(&str, &str)]) -> IdempotencyKey {
 #[test]
 fn a_retry_may_differ_only_in_its_signature_and_in_the_default_accept() {
     let first = [("x-user", "ann"), ("x-signature", "1")];
-    let mut txn = transaction(BucketId(1), version::VERSION);
+    let mut txn = transaction(BucketId(1));
     let used = CallerUse { headers: HeaderUse::AllExcept(Vec::new()), signer: Some([2; 32]) };
     idempotency::record_response(
         &mut txn,
@@ -54,22 +50,17 @@ fn a_retry_may_differ_only_in_its_signature_and_in_the_default_accept() {
 }
 
 #[test]
-fn cookies_are_replayed_and_stored_encrypted_once_every_node_can_read_that() {
+fn cookies_are_replayed_and_stored_encrypted() {
     let headers = [("content-language", "en"), ("set-cookie", "session=hunter22")];
     let headers = headers.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
     let response = Response { headers, ..Response::text("") };
-    for (cluster, is_readable) in
-        [(version::HIDDEN_SECRETS - 1, true), (version::HIDDEN_SECRETS, false)]
-    {
-        let (mut txn, key) = (transaction(BucketId(1), cluster), key(&[]));
-        idempotency::record_response(&mut txn, &key, &response, None, &LIMITS).unwrap();
-        let stored = txn.row(&key.row()).unwrap().unwrap();
-        assert_eq!(stored.escape_ascii().to_string().contains("hunter22"), is_readable);
-        assert_eq!(idempotency::expires_at(&stored), Ok(65_000));
-        let replayed =
-            idempotency::find_response(&mut txn, &key).unwrap().replay().unwrap().unwrap();
-        assert_eq!(replayed.headers, response.headers);
-    }
+    let (mut txn, key) = (transaction(BucketId(1)), key(&[]));
+    idempotency::record_response(&mut txn, &key, &response, None, &LIMITS).unwrap();
+    let stored = txn.row(&key.row()).unwrap().unwrap();
+    assert!(!stored.escape_ascii().to_string().contains("hunter22"));
+    assert_eq!(idempotency::expires_at(&stored), Ok(65_000));
+    let replayed = idempotency::find_response(&mut txn, &key).unwrap().replay().unwrap().unwrap();
+    assert_eq!(replayed.headers, response.headers);
 }
 
 #[test]
@@ -82,7 +73,7 @@ fn one_key_has_a_record_for_each_bucket_that_it_deletes() {
 #[test]
 fn the_error_says_whose_records_are_full() {
     for (bucket, expected) in [(DIRECTORY, "bucket creations"), (BucketId(1), "this bucket")] {
-        let mut txn = transaction(bucket, version::VERSION);
+        let mut txn = transaction(bucket);
         idempotency::record_response(&mut txn, &key(&[]), &Response::text(""), None, &LIMITS)
             .unwrap();
         let full = idempotency::check_capacity(&txn, &LIMITS);

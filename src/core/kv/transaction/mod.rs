@@ -45,7 +45,6 @@ use super::policy::Policy;
 use super::store::{self, SharedView};
 use crate::error::{Error, Result, TRANSACTION_WRITES};
 use crate::mutant::{self, Mutant};
-use crate::version;
 
 /// Keys whose rows a transaction keeps after it has read them.
 const RECENT_READS: usize = 4;
@@ -184,12 +183,6 @@ impl Transaction {
     pub(super) fn directory_row(&mut self, row: &Row) -> Result<Option<Bytes>> {
         self.count_read()?;
         store::row(&*self.view, DIRECTORY, row)
-    }
-
-    /// The cluster's version, which decides the rows that a command may contain.
-    pub fn cluster_version(&mut self) -> Result<u32> {
-        let row = self.directory_row(&Row::cluster_version())?;
-        row.map_or(Ok(version::FIRST), |text| store::parse_version(&text))
     }
 
     /// Returns true if the view has a bucket.

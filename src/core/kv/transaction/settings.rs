@@ -6,13 +6,13 @@ use bytes::Bytes;
 
 use super::call_cache::CallCache;
 use super::{Transaction, decode_cache};
+use crate::encoding;
 use crate::error::Result;
 use crate::kv::keyspace::{self, Row, Table};
 use crate::kv::limits::TRANSACTION_READS_MAX;
 use crate::kv::name::ScriptName;
 use crate::kv::policy::Policy;
 use crate::kv::record::Script;
-use crate::{encoding, version};
 
 impl Transaction {
     /// Reads a script.
@@ -73,16 +73,7 @@ impl Transaction {
     /// Replaces the bucket's policy.
     pub fn set_policy(&mut self, policy: &Policy) -> Result<()> {
         self.policy = None;
-        let row = self.encode_policy(policy)?;
-        self.put_row(Row::policy(), Some(row))
-    }
-
-    /// Encodes a policy, if all members of the cluster can read it.
-    pub fn encode_policy(&mut self, policy: &Policy) -> Result<Bytes> {
-        if policy.strict.is_some() {
-            version::require(version::STRICT, self.cluster_version()?)?;
-        }
-        policy.encode().map(Into::into)
+        self.put_row(Row::policy(), Some(policy.encode()?.into()))
     }
 
     /// Returns true if the bucket is strict.

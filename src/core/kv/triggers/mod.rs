@@ -16,7 +16,6 @@ use super::name::ScriptName;
 use super::record::Record;
 use super::transaction::Transaction;
 use crate::error::{Error, Result};
-use crate::version;
 
 /// Maximum triggers of a bucket.
 const TRIGGERS_MAX: usize = 16;
@@ -65,9 +64,6 @@ pub fn declared(txn: &mut Transaction) -> Result<Triggers> {
 
 /// Stores the definitions of a push.
 pub(super) fn declare(txn: &mut Transaction, triggers: &Triggers) -> Result<()> {
-    if !triggers.is_empty() {
-        version::require(version::TRIGGERS, txn.cluster_version()?)?;
-    }
     Catalog::update(txn, |catalog, _| {
         catalog.triggers.clone_from(triggers);
         Ok(())

@@ -120,7 +120,17 @@ impl Failures {
                 .then(|| authority::bucket_name(txn))
                 .flatten();
             // The target by which `--log` selects all lines about scripts.
-            tracing::warn!(target: "kvdb::script", script, path, caller = kind, request, route, bucket, job, error, "a script failed");
+            tracing::warn!(
+                script,
+                path,
+                caller = kind,
+                request,
+                route,
+                bucket,
+                job,
+                error,
+                "a script failed"
+            );
         }
         result.map_err(|error| hide_details(error, caller.owner, request))
     }

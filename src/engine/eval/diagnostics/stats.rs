@@ -137,7 +137,7 @@ impl Stats {
             let (path, ms, fuel) =
                 (call.request.logged_path(), run.took.as_millis(), run.cost.fuel);
             let (request, route) = (call.request.id(), call.request.route());
-            tracing::warn!(target: "kvdb::executor::stats", script = name.as_str(), path, ms, fuel, request, route, "a slow script");
+            tracing::warn!(script = name.as_str(), path, ms, fuel, request, route, "a slow script");
             let route = route.map(|route| format!(" in {route}")).unwrap_or_default();
             let message = format!("took {ms} ms and {fuel} steps{route}");
             self.logs.push(bucket, Logged::new(call, run.time, LogKind::Slow, message));

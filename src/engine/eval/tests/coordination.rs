@@ -13,9 +13,7 @@ use serde_json::{Value, json};
 use super::*;
 
 pub(super) fn leader() -> Leader {
-    let mut leader = Leader::new();
-    leader.finalize();
-    leader
+    Leader::new()
 }
 
 pub(super) fn strict_leader() -> Leader {
@@ -31,10 +29,23 @@ fn page(name: &'static str) -> inspect::Page {
 }
 
 impl Leader {
-    fn finalize(&mut self) {
-        self.commit(BucketRequest::Maintenance(Maintenance::RaiseVersion(
-            kvdb_core::version::QUEUES,
-        )));
+    /// Leaves the queues as they are in data that was stored without counts.
+    fn forget_counts(&mut self) {
+        let rows = store::rows(&self.store, self.bucket, Table::Index, b"\0", None, false);
+        let delete =
+            |(name, _)| kv::Write { row: kv::Row { table: Table::Index, name }, value: None };
+        let effect = kv::Effect::Write(rows.map(|row| delete(row.unwrap())).collect());
+        let prev = store::meta(&self.store, self.bucket).unwrap().unwrap().head;
+        let id = kv::CommandId { seq: u64::MAX, ..prev };
+        self.proposed.push(kv::Command {
+            bucket: self.bucket,
+            prev,
+            id,
+            effect,
+            ..kv::Command::nothing()
+        });
+        self.apply();
+        self.overlays.clear();
     }
 
     /// Returns the JSON of a response, or else its status.
@@ -95,7 +106,7 @@ impl Leader {
         json!(inspect::dead_letters(&mut self.read(), &page("q")).unwrap().jobs)
     }
 
-    /// The keys as an export has them, and as release 0.5 reads them.
+    /// The keys as an export has them.
     fn exported(&self) -> BTreeMap<String, Bytes> {
         let keys = self.read().list(&ListRange::default(), usize::MAX).unwrap().into_iter();
         let plain = |key: &[u8], value| vec![(String::from_utf8_lossy(key).into_owned(), value)];
@@ -125,9 +136,12 @@ fn the_counts_follow_every_change_across_an_upgrade_heavy() {
     for seed in 0..8 {
         let (mut leader, mut random, mut taken) =
             (Leader::new(), fastrand::Rng::with_seed(seed), Vec::new());
+        // Under a quota each job has three keys, as in such data.
+        leader.quotas = [1 << 30; 2];
         for step in 0..250 {
             if step == seed * 15 {
-                leader.finalize();
+                leader.forget_counts();
+                leader.quotas = [0; 2];
             }
             let time = random.choice([0, 0, 0, 1, 200, 256, 30_000, 65_536, 20_000_000]).unwrap();
             let (delay, id) = (format!("delay={}", time as f64 / 1000.0), random.u8(..4));
@@ -147,8 +161,6 @@ fn the_counts_follow_every_change_across_an_upgrade_heavy() {
                 _ => leader.now += time,
             }
             assert_eq!(leader.counts(), leader.recount(), "seed {seed}, step {step}");
-            let is_readable_by_old = leader.exported().len() as u64 == leader.read().counts().keys;
-            assert!(is_readable_by_old || step >= seed * 15);
         }
         assert_eq!(dead_letters(&leader.store, leader.bucket).unwrap(), leader.counts()[3]);
         leader.lua("for _, key in kvdb.list('q@queue:') do kvdb.delete(key) end");
@@ -223,7 +235,6 @@ fn a_reused_id_replaces_no_payload() {
     );
     assert_eq!(leader.coordinate(Redrive, ""), json!({"redriven": 2}));
     assert_eq!([(); 3].map(|()| leader.coordinate(Take, "")["payload"].clone()), ["c", "a", "b"]);
-    assert_eq!(Leader::new().coordinate(Push, "id=7"), 409);
 }
 
 // sidekiq/sidekiq#6481

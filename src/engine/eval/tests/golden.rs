@@ -133,7 +133,11 @@ impl Runner {
                 BucketRequest::Maintenance(Maintenance::RaiseVersion(next(args)?.parse()?))
             }
             "restore" => {
-                let step = kv::moves::Step::Restore { id: 1, epoch: 0 };
+                let step = kv::moves::Step::RestoreTo {
+                    id: 1,
+                    epoch: 0,
+                    point: kvdb_core::kv::placement::Point { revision: 1, digest: 0 },
+                };
                 BucketRequest::Place(Box::new(PlacingRequest {
                     name: bucket,
                     step,

@@ -94,7 +94,7 @@ impl Leader {
         let [secret_key, write_key, signing_key] = ["s", "w", "g"].map(|key| Some(key.to_owned()));
         let policy = PolicyPatch { secret_key, write_key, signing_key, ..PolicyPatch::default() };
         leader.commit(BucketRequest::Maintenance(Maintenance::RaiseVersion(
-            kvdb_core::version::MOVES,
+            kvdb_core::version::FLOOR,
         )));
         leader.commit(BucketRequest::CreateBucket(BucketName::parse("b").unwrap(), policy.into()));
         leader.operate(Operation::SetSecret(

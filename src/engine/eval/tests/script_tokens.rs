@@ -4,11 +4,10 @@ use super::triggers::{push, with_app};
 use super::*;
 
 #[test]
-fn a_list_needs_cluster_version_8_and_valid_names() {
+fn a_list_needs_valid_names() {
     let leader = &mut with_app("", &[]);
     let many = format!("tokens = {:?}", Vec::from_iter((0..33).map(|n| n.to_string())));
     for (fields, expected) in [
-        ("tokens = []", "version 8"),
         ("tokens = ['*']", "a token's name"),
         (&many, "at most 32"),
         ("tokens = [], run_as = 'owner'", "remove `run_as`"),
@@ -46,9 +45,6 @@ fn named_token(leader: &mut Leader, name: &str) -> String {
 #[test]
 fn only_the_owner_and_the_listed_tokens_may_call_and_each_has_a_name_in_logs() {
     let leader = &mut with_app("", &[]);
-    leader.commit(BucketRequest::Maintenance(Maintenance::RaiseVersion(
-        kvdb_core::version::SCRIPT_TOKENS,
-    )));
     leader.operate(push(
         "callable.listed = {tokens = ['till']}",
         &[("listed", ""), ("unlisted", "")],

@@ -23,9 +23,6 @@ const FEED: &str = "for c in kvdb.changes() do
 
 pub(super) fn with_app(config: &str, scripts: &[(&str, &str)]) -> Leader {
     let mut leader = Leader::new();
-    leader.commit(BucketRequest::Maintenance(Maintenance::RaiseVersion(
-        kvdb_core::version::TRIGGERS,
-    )));
     leader.operate(push(config, scripts));
     leader
 }
@@ -168,7 +165,6 @@ fn writer_of(kind: &BucketRequest) -> Option<&'static str> {
         | B::BuildIndex(_)
         | B::RenewBounds(_)
         | B::RaiseRevision(..)
-        | B::RecordRevision
         | B::Maintenance(M::Tick { .. } | M::RaiseVersion(_) | M::SetClockDoubt(_)) => return None,
     })
 }

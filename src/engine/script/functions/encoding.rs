@@ -197,7 +197,7 @@ fn hmac(host: &Host, lua: &Lua, (key, bytes, hash): (Value, Value, Value)) -> ml
     {
         "sha1" => hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY,
         "sha512" => hmac::HMAC_SHA512,
-        // 0.3 ignored the argument, and scripts have stored those results.
+        // Scripts have stored results for which the argument is ignored.
         name @ ("md5" | "sha224" | "sha384") => {
             host.warn_or_fail(lua, &format!("`kvdb.hmac` has no {name}, and uses SHA-256: pass \"sha1\", \"sha256\" or \"sha512\""))?;
             hmac::HMAC_SHA256

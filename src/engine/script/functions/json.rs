@@ -22,6 +22,7 @@ use super::json_encoder::BEFORE_PATH;
 pub(super) use super::json_encoder::{PAGE_MARK, to_response, to_text};
 use kvdb_core::kv::limits::JSON_DEPTH_MAX as DEPTH_MAX;
 use kvdb_core::kv::number::EXACT_MAX;
+use kvdb_core::text::without_bom;
 
 use super::json_origins::{self, NumberTexts};
 use super::json_proxy;
@@ -29,7 +30,6 @@ use crate::script::arguments::{lua_string, value_or_message, wrong_type};
 use crate::script::host::Host;
 use crate::script::luau::binding::pure_function;
 use crate::script::luau::budget::OrMessage;
-use crate::script::luau::compile::BYTE_ORDER_MARK;
 use crate::script::luau::raw::{Results, Slot, Stack, results};
 use crate::script::luau::shapes::{self, FIELDS_MAX, NAME_END, NAMES_BYTES_MAX};
 use crate::script::numbers::integer;
@@ -59,7 +59,7 @@ pub(super) fn table(lua: &Lua, host: &Rc<Host>, array_mt: Table) -> mlua::Result
                 Ok(text) => value_or_message(lua, Ok(lua_string(lua, text)?)),
                 Err(message) => {
                     host.advise(lua, &format!("`kvdb.json.encode`: {message}"))?;
-                    // Released scripts may compare the returned message, so it has no path.
+                    // Scripts may compare the returned message, so it has no path.
                     value_or_message(lua, Err(message.split(BEFORE_PATH).take(1).collect()))
                 }
             }
@@ -116,7 +116,7 @@ pub(super) fn to_results(
     text: &[u8],
     may_be_request: bool,
 ) -> mlua::Result<OrMessage<Results>> {
-    let text = text.strip_prefix(BYTE_ORDER_MARK.as_bytes()).unwrap_or(text);
+    let text = without_bom(text);
     let mut decoded = Ok(());
     let value = results(lua, text.len(), |stack| {
         let below = stack.top();

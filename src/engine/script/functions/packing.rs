@@ -23,7 +23,7 @@ pub(super) fn pack_integer(
         rest == 0 || (rest == -1 && (is_signed || size == 8)) || (rest == 1 && !is_signed)
     };
     if let Some(int) = exact.filter(|int| int.unsigned_abs() >= EXACT_MAX.into()).filter(fits) {
-        // Released scripts may have made keys or signatures from the rounded bytes of a string.
+        // Stored scripts may have made keys or signatures from the rounded bytes of a string.
         if value.is_string() && !host.is_strict_bucket() {
             return host
                 .advise(lua, "`string.pack` rounds a string of digits beyond 2^53: a strict bucket packs it exactly, and any bucket an int64 from `kvdb.json.decode`")
@@ -38,7 +38,7 @@ pub(super) fn pack_integer(
     Ok(Value::Nil)
 }
 
-/// Returns the large integer with these bytes, or nil if the script keeps Luau's float. Released scripts may compute with that,
+/// Returns the large integer with these bytes, or nil if the script keeps Luau's float. Stored scripts may compute with that,
 /// or have stored what follows from it.
 pub(super) fn unpack_integer(
     host: &Host,

@@ -110,7 +110,7 @@ fn redirect(host: &Host, lua: &Lua, (url, code): (Value, Value)) -> mlua::Result
     let is_app = host.session()?.request.app.is_some();
     check_in_time(host, lua, "a redirect", |_| !is_app)?;
     let answer = &mut host.session()?.answer;
-    // Released scripts rely on a redirect after output having no effect.
+    // Like any late status, a redirect after output has no effect.
     if is_app {
         answer.body.clear();
     }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::limits::SCRIPT_SOURCE_BYTES_MAX;
 use kvdb_core::kv::{Script, ScriptName, Secrets};
+use kvdb_core::text::BYTE_ORDER_MARK;
 use mlua::chunk::{ChunkMode, Compiler};
 use mlua::{Function, Lua};
 
@@ -43,9 +44,6 @@ const FOLDED_BYTES_MAX: usize = 4096;
 /// Luau compiles calls of these functions to an instruction that bypasses the sandbox's own versions, unless the source
 /// assigns to them. This statement generates no code, and adds no line.
 const NO_FAST_PCALL: &str = "if false then pcall, xpcall = nil end ";
-
-/// Some editors begin a file with this character. It is no part of the text.
-pub(in crate::script) const BYTE_ORDER_MARK: &str = "\u{feff}";
 
 /// Checks that a source compiles, without running it. The error names the line.
 pub fn check(name: &ScriptName, source: &str) -> Result<()> {

@@ -112,7 +112,6 @@ fn complete_world() -> World {
         strict: Some(true),
         ..PolicyPatch::default()
     });
-    world.store.put(Row::cluster_version().encode(kvdb_core::kv::DIRECTORY), "6".into());
     let config = toml::from_str(r#"
         indexes.i = {prefix = "x:", fields = ["e"]}
         endpoints.api.url = "https://api.test"

@@ -127,7 +127,6 @@ fn world() -> World {
 const UNIQUE_INDEX: &str = r#"{"prefix":"x:","fields":["fold(e)"],"unique":true}"#;
 
 fn add_index(world: &mut World, name: &str, definition: &str) {
-    world.store.put(Row::cluster_version().encode(kvdb_core::kv::DIRECTORY), "4".into());
     let definition = serde_json::from_str(definition).unwrap();
     let mut txn = world.transaction();
     kvdb_core::kv::index::switch(&mut txn, &[(name.to_owned(), definition)].into()).unwrap();

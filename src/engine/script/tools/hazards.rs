@@ -1,6 +1,6 @@
 //! Finds code that runs, but gives a wrong result without an error: unchecked parameters, and misread results.
 //!
-//! These findings are warnings even for a strict app, whose released rules do not have them.
+//! These findings are warnings even for a strict app, whose rules do not have them.
 
 use std::collections::{BTreeMap, BTreeSet};
 

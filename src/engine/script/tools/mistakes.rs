@@ -209,5 +209,5 @@ pub(super) fn is_error_name(name: &str) -> bool {
 pub(super) fn is_exempt(source: &str) -> bool {
     source
         .lines()
-        .any(|line| line.trim_start_matches(compile::BYTE_ORDER_MARK).trim() == "--!nolint")
+        .any(|line| line.trim_start_matches(kvdb_core::text::BYTE_ORDER_MARK).trim() == "--!nolint")
 }

@@ -10,11 +10,12 @@ use kvdb_core::api::data::check_one_line;
 use kvdb_core::api::paths::RESUMABLE;
 use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::limits::TRANSACTION_BYTES_MAX;
+use kvdb_core::text::without_bom;
 
 use crate::request::body::RequestBody;
 use crate::request::chunks::Chunks;
 use crate::request::head::RequestHead;
-use crate::request::text::{is_off, without_bom};
+use crate::request::text::is_off;
 use crate::server::state::ServerState;
 
 /// Maximum bytes of a body that is read to its end before the response begins.

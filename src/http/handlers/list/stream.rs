@@ -34,7 +34,7 @@ pub(super) fn stream_list(node: Node, listing: Listing) -> Body {
         };
         if let Err(error) = sent {
             node.stop_if_corrupt(&error);
-            tracing::debug!(target: "kvdb::http::handlers::list::stream", %error, "a list broke off");
+            tracing::debug!(%error, "a list broke off");
         }
     });
     Body::from_stream(receive_chunks(receiver))

@@ -100,7 +100,7 @@ fn frames(
 }
 
 /// Fails for a client that only wants to follow a call, before a call that may write runs for it. A plain
-/// `Accept: text/event-stream` does not say that: released scripts that write may be called with it.
+/// `Accept: text/event-stream` does not say that: scripts that write may be called with it.
 pub(crate) fn check_may_write(head: &RequestHead) -> kvdb_core::error::Result<()> {
     if head.websocket.is_some() || head.accept().contains("text/event-stream;kvdb=live") {
         return Err(Error::invalid(

@@ -57,7 +57,7 @@ pub(super) fn accept(
         let socket =
             Socket::from_raw_socket(TokioIo::new(upgraded), Role::Server, Some(config)).await;
         if let Err(error) = serve(socket, messages).await {
-            tracing::debug!(target: "kvdb::http::handlers::live::socket", %error, "a WebSocket broke off");
+            tracing::debug!(%error, "a WebSocket broke off");
         }
     });
     Ok(response)

@@ -51,7 +51,7 @@ pub(crate) fn keep_started(
     while let Some(lane) = pool.wait_for_missing_thread() {
         let name = if lane == Lane::Slow { "slow" } else { "executor" };
         if let Err(error) = start(format!("{name}-{number}"), lane) {
-            tracing::error!(target: "kvdb::executor::threads", %error, "no thread for the executor");
+            tracing::error!(%error, "no thread for the executor");
             pool.not_started(lane);
             std::thread::sleep(RESTART_PAUSE);
         }

@@ -63,14 +63,14 @@ impl OpenSends {
         };
         let open = count(&sends.borrow());
         if open > 0 {
-            tracing::info!(target: "kvdb::executor::open_sends", open, "waiting for open sends before the handover");
+            tracing::info!(open, "waiting for open sends before the handover");
         }
         if tokio::time::timeout(FINISH_TIME_MAX, sends.wait_for(|open| count(open) == 0))
             .await
             .is_err()
         {
             let open = count(&self.sends.0.borrow());
-            tracing::warn!(target: "kvdb::executor::open_sends", open, "sends are still open, and the next leader may repeat them");
+            tracing::warn!(open, "sends are still open, and the next leader may repeat them");
         }
         handover
     }

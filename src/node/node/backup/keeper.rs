@@ -40,7 +40,7 @@ impl Node {
         let _ = std::fs::remove_file(directory.join(PROGRESS));
         match std::fs::remove_dir_all(&directory) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
-                tracing::warn!(target: "kvdb::node::backup::keeper", %error, "the checkpoint of an unfinished base was not deleted");
+                tracing::warn!(%error, "the checkpoint of an unfinished base was not deleted");
             }
             _ => {}
         }
@@ -119,7 +119,7 @@ impl Keeper for Backup {
 
     fn continue_rows(&self, base: &Unfinished) -> PartStream {
         let parts = base.manifest.parts.len();
-        tracing::info!(target: "kvdb::node::backup::keeper", index = base.manifest.index, parts, "continuing an interrupted base");
+        tracing::info!(index = base.manifest.index, parts, "continuing an interrupted base");
         self.node.services().backups.continue_copy(
             self.node.base_directory(),
             &base.last_key,

@@ -23,7 +23,6 @@ use super::members::LastResponse;
 use crate::config::{Config, Task};
 use crate::group::{Leader, Next, RunOn};
 
-const LOG: &str = "kvdb::node::backup";
 /// Speed at which verification and pruning read the store.
 const READ_BYTES_PER_SECOND: u64 = 8 << 20;
 /// Time between two checks whether a verification is due.
@@ -60,7 +59,7 @@ pub(super) fn start(node: &Node, config: &Config) -> Result<()> {
         return Ok(());
     };
     if let Some(warning) = kvdb_backup::prefix_warning(&place) {
-        tracing::warn!(target: LOG, "{warning}");
+        tracing::warn!("{warning}");
     }
     let keys = Arc::new(Keys::load(config.backup_key_file.as_deref())?);
     let saved = std::fs::read(node.0.stored_identity.data.backup_record()).unwrap_or_default();
@@ -157,7 +156,7 @@ impl Backup {
             }
         };
         for warning in &added.warnings {
-            tracing::warn!(target: LOG, warning, "the backup was repaired or restarted");
+            tracing::warn!(warning, "the backup was repaired or restarted");
         }
         if added.is_first && self.record(|record| record.complete_at.is_some()) {
             self.note_verified(&["the earlier backup is gone from the store, and a new one was started: check the mount".to_owned()]);
@@ -167,7 +166,6 @@ impl Backup {
                 self.note_verified(&added.warnings);
             }
             tracing::info!(
-                target: LOG,
                 index = base.index,
                 parts = base.parts.len(),
                 "a new base is in the backup"
@@ -184,7 +182,7 @@ impl Backup {
         self.record(|record| {
             record.tried_at = self.now();
             if record.failure.take().is_some() {
-                tracing::info!(target: LOG, "the backup goes on");
+                tracing::info!("the backup goes on");
             }
         });
     }
@@ -238,7 +236,7 @@ impl Backup {
         self.record(|record| {
             record.tried_at = self.now();
             if record.failure.replace(error.to_string()) != record.failure {
-                tracing::error!(target: LOG, %error, "the backup does not go on");
+                tracing::error!(%error, "the backup does not go on");
             }
         });
     }
@@ -302,11 +300,11 @@ impl Backup {
     }
 
     fn note_verified(&self, problems: &[String]) {
-        problems.iter().for_each(
-            |problem| tracing::error!(target: LOG, problem, "the backup failed verification"),
-        );
+        problems
+            .iter()
+            .for_each(|problem| tracing::error!(problem, "the backup failed verification"));
         if problems.is_empty() {
-            tracing::info!(target: LOG, "the backup passed verification");
+            tracing::info!("the backup passed verification");
         }
         self.record(|record| {
             (record.verified_at, record.verify_failure) =
@@ -346,9 +344,9 @@ impl Backup {
             match pruned.await {
                 Ok(pruned) if pruned.parts == 0 => {}
                 Ok(pruned) => {
-                    tracing::info!(target: LOG, parts = pruned.parts, bytes = pruned.bytes, "pruned the backup")
+                    tracing::info!(parts = pruned.parts, bytes = pruned.bytes, "pruned the backup")
                 }
-                Err(error) => tracing::warn!(target: LOG, %error, "the backup could not be pruned"),
+                Err(error) => tracing::warn!(%error, "the backup could not be pruned"),
             }
         }
         Next::Interval

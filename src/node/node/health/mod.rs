@@ -54,7 +54,7 @@ impl Node {
         Condition {
             is_reported: true,
             quarantine: group.quarantine(),
-            is_receiving: Some(raft.is_receiving()),
+            is_receiving: raft.is_receiving(),
             peer_certificate_ends: kvdb_replica::metrics::certificate_ends().remove("peers"),
             is_stopping: self.is_stopping(),
             is_behind: !self.0.caught_up.load(Ordering::Relaxed) || group.is_behind(),
@@ -72,13 +72,6 @@ impl Node {
             lags: group.leads().then(|| lags.map(|(id, follower)| (id, follower.lag)).collect()),
             lost_entries: self.reverted_members(),
         }
-    }
-
-    /// Measures the disk and the clock of a member that is too old to report its condition.
-    pub(super) async fn measure_condition(&self, member: &MemberInfo) -> Condition {
-        let (disk_is_full, clock_is_off) =
-            tokio::join!(self.group().has_full_disk(member), self.has_wrong_clock(member));
-        Condition { disk_is_full, clock_is_off, ..Condition::default() }
     }
 
     fn facts(&self) -> Facts {

@@ -69,7 +69,7 @@ pub(super) struct Member {
     pub(super) id: NodeId,
     pub(super) is_voter: bool,
     pub(super) is_silent: bool,
-    /// Its last report. An older release omits much of it.
+    /// Its last report.
     pub(super) about: About,
     pub(super) lag: Option<u64>,
     pub(super) has_lost_entries: bool,

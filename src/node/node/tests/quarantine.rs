@@ -29,7 +29,7 @@ async fn an_export_at_the_start_of_a_quarantine_includes_the_end_of_the_log() {
     group.create_bucket(bucket.clone(), PolicyPatch::default(), None).await.unwrap();
     let export = async {
         assert!(group.quarantine().is_some());
-        node.services().backups.export(&bucket, None, false).await.unwrap();
+        node.services().backups.export(&bucket, None).await.unwrap();
         group.rescued_index()
     };
     let ((), exported_index) = tokio::join!(biased; group.quarantine_diverged("evidence"), export);

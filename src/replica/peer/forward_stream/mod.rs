@@ -4,7 +4,7 @@
 //! one frame on the wire, and so do their responses, which return in any order.
 //!
 //! - **Sent at most once.** If a stream breaks, requests that it has taken have an unknown outcome. The others may be retried.
-//! - **Optional.** Requests travel singly until the leader has accepted a stream, which 0.1 and 0.2 never do.
+//! - **Optional.** Requests travel singly until the leader has accepted a stream.
 //! - **Short-lived.** A stream takes requests for one second, so a changed secret, certificate or membership applies soon.
 
 mod message;

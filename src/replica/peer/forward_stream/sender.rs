@@ -111,7 +111,7 @@ impl ForwardStreams {
             let exchange = running.exchange(&connector, &client, &instance);
             let ended = timeout(LIFETIME + FORWARD_TIMEOUT, exchange).await;
             if let Err(error) = ended.unwrap_or_else(|elapsed| Err(elapsed.into())) {
-                tracing::debug!(target: "kvdb::peer::forward_stream::sender", leader = running.leader, %error, "a forward stream failed");
+                tracing::debug!(leader = running.leader, %error, "a forward stream failed");
             }
             running.close();
         });

@@ -44,7 +44,7 @@ async fn compact(raft: &Raft<StateMachine>, compaction: &Compaction) {
         let Some(purge) = compaction.begin_purge(purged(), snapshot) else { continue };
         // An error means that Raft has stopped.
         if raft.trigger().purge_log(purge.upto).await.is_ok() && purge.is_for_size {
-            tracing::info!(target: "kvdb::raft::compaction", upto = purge.upto, "purging the log for its bytes");
+            tracing::info!(upto = purge.upto, "purging the log for its bytes");
             // Until it is done the log still counts as too large, and a needless snapshot would be taken. openraft postpones
             // the purge while it sends these entries to a follower.
             let is_purged = |metrics: &Metrics| index_of(metrics.purged) >= purge.upto;

@@ -223,7 +223,7 @@ async fn forget_if_ended(
     if !refuses(link, address).await {
         return false;
     }
-    tracing::info!(target: "kvdb::raft::vacancy", leader, "the leader's process is gone");
+    tracing::info!(leader, "the leader's process is gone");
     forget_lease(raft, silence, vote).await
 }
 

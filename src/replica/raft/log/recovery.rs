@@ -129,7 +129,6 @@ fn check_tail(dir: &SegmentDir, segment: &Segment, bytes: &[u8], end: u64) -> Re
     }
     if frame::is_begun(rest, end) {
         tracing::warn!(
-            target: "kvdb::raft::log_store::recovery",
             path = %path.display(),
             position = end,
             "cutting a torn tail off the log"

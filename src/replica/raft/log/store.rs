@@ -262,7 +262,7 @@ impl Handle {
 impl Drop for Handle {
     fn drop(&mut self) {
         if let Err(e) = self.close() {
-            tracing::error!(target: "kvdb::raft::log_store", error = %e, "closing the raft log");
+            tracing::error!(error = %e, "closing the raft log");
         }
     }
 }

@@ -39,7 +39,6 @@ pub(super) fn spawn(writer: Writer) -> io::Result<JoinHandle<()>> {
     let work = move || {
         if let Err(error) = run(writer, &shared) {
             tracing::error!(
-                target: "kvdb::raft::log_store::writer",
                 %error,
                 "the raft log cannot be written"
             );

@@ -111,7 +111,7 @@ impl RaftGroup {
         let gone = others.find(|other| other.peer.peer_addr == address).map(|other| other.id);
         self.promote_instead_of(gone, id, Duration::ZERO).await?;
         if let Some(gone) = gone {
-            tracing::info!(target: "kvdb::node::members", id, gone, "took the place of a member that was gone");
+            tracing::info!(id, gone, "took the place of a member that was gone");
         }
         Ok(())
     }
@@ -265,10 +265,10 @@ impl RaftGroup {
         let Ok(turn) = Arc::clone(&self.changes).try_lock_owned() else { return };
         match self.change_voters(turn, ChangeMembers::AddVoterIds(BTreeSet::new()), false).await {
             Ok(()) => {
-                tracing::info!(target: "kvdb::raft::membership", "finished an interrupted membership change")
+                tracing::info!("finished an interrupted membership change")
             }
             Err(error) => {
-                tracing::warn!(target: "kvdb::raft::membership", %error, "an interrupted membership change is not finished yet")
+                tracing::warn!(%error, "an interrupted membership change is not finished yet")
             }
         }
     }

@@ -19,7 +19,7 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, Stream, StreamExt, TryStreamExt};
 use kvdb_rows::encoding;
-use kvdb_rows::version::FIRST;
+use kvdb_rows::version::FLOOR;
 use openraft::errors::{ReplicationClosed, StreamingError};
 use openraft::network::{Backoff, RPCOption, RaftNetworkV2};
 use openraft::raft::{
@@ -38,7 +38,7 @@ use super::rpc_error::{RpcError, check_accepted, interrupted, unreachable};
 use super::server::{INVENTORY, TERM};
 use super::snapshot;
 use super::traffic::Traffic;
-use crate::peer::{Connector, Frames, HELLO, check_recent, frame, version_over};
+use crate::peer::{Connector, Frames, HELLO, frame, version_over};
 use crate::raft::compaction::{Compaction, Transfer};
 use crate::raft::election::{Candidacy, Quiet};
 use crate::raft::types::{NodeId, Snapshot, TypeConfig, Vote};
@@ -77,7 +77,7 @@ pub(in crate::raft) struct Context {
 }
 
 impl Context {
-    /// Asks a member for its term. Releases before 0.6 do not respond with one.
+    /// Asks a member for its term.
     pub(in crate::raft) async fn term_of(
         self,
         id: NodeId,
@@ -146,6 +146,7 @@ impl PeerClient {
         path: &str,
         request: &Q,
     ) -> std::result::Result<A, RpcError> {
+        self.spare_old_cluster().await?;
         let body = encoding::encode(request).map_err(unreachable)?;
         self.context.traffic.count(body.len());
         let Context { connector, control, .. } = &self.context;
@@ -159,16 +160,22 @@ impl PeerClient {
     /// Fails if the member's binary is older than the cluster's version: it would acknowledge entries that it cannot
     /// apply, and stop. Returns the cluster's version.
     async fn check_version(&self) -> std::result::Result<u32, RpcError> {
-        let cluster = self.context.connector.identity.cluster_version();
-        if cluster > FIRST {
-            let version =
-                self.context.ping(self.target, &self.instance).await.map_err(unreachable)?;
-            check_recent(version, cluster).map_err(|error| {
-                tracing::warn!(target: "kvdb::raft::network", node = self.target, %error, "a member gets no entries");
-                unreachable(error)
-            })?;
-        }
+        let identity = &self.context.connector.identity;
+        let cluster = identity.cluster_version();
+        let version = self.context.ping(self.target, &self.instance).await.map_err(unreachable)?;
+        identity
+            .check_recent(format_args!("node {}", self.target), version)
+            .map_err(unreachable)?;
         Ok(cluster)
+    }
+
+    /// The same, but only while the cluster is below the floor. Its other members may then be old nodes, which would elect this
+    /// one, or keep it in office, and get no entries from it. Later, votes and heartbeats do without this round trip.
+    async fn spare_old_cluster(&self) -> std::result::Result<(), RpcError> {
+        if self.context.connector.identity.cluster_version() < FLOOR {
+            self.check_version().await?;
+        }
+        Ok(())
     }
 
     /// Requests the table files of a checkpoint that the member has already. It reads them first, so this has no time limit.
@@ -178,14 +185,10 @@ impl PeerClient {
     ) -> std::result::Result<BTreeSet<TableId>, RpcError> {
         let sizes = snapshot::table_sizes(checkpoint).and_then(|sizes| encoding::encode(&sizes));
         let body = sizes.map_err(unreachable)?;
-        match self.context.connector.link.send(self.post(INVENTORY).await?.body(body)).await {
-            // A release before 0.4.
-            Ok(response) if response.status() == http::StatusCode::NOT_FOUND => Ok(BTreeSet::new()),
-            response => {
-                let bytes = check_accepted(response)?.bytes().await.map_err(interrupted)?;
-                encoding::decode("inventory", &bytes).map_err(unreachable)
-            }
-        }
+        let response =
+            self.context.connector.link.send(self.post(INVENTORY).await?.body(body)).await;
+        let bytes = check_accepted(response)?.bytes().await.map_err(interrupted)?;
+        encoding::decode("inventory", &bytes).map_err(unreachable)
     }
 
     /// Opens a stream, and returns the body of its answers. When a CA is taken away, it takes no more requests, and the next
@@ -233,6 +236,7 @@ impl PeerClient {
             self.heartbeats = Some(stream);
             return Ok(answer);
         }
+        self.spare_old_cluster().await?;
         let (requests, sender) = heartbeats(heartbeat);
         let body = self.open_stream(requests).await?;
         let answers = Frames::<_, wire::StreamAppendResult>::new("heartbeat answer", body);

@@ -249,7 +249,7 @@ fn requests(
         (),
         |(), request| {
             if let Err(error) = &request {
-                tracing::debug!(target: "kvdb::raft::server", %error, "an append stream ended");
+                tracing::debug!(%error, "an append stream ended");
             }
             std::future::ready(request.ok())
         },
@@ -266,13 +266,13 @@ async fn inventory(State(server): State<Server>, headers: HeaderMap, body: Bytes
 
 async fn install(State(server): State<Server>, headers: HeaderMap, body: Body) -> PeerResponse {
     let from = server.identity.check_member(&headers)?;
-    tracing::info!(target: "kvdb::raft::server", from, "receiving a snapshot");
+    tracing::info!(from, "receiving a snapshot");
     let received = tokio::select! {
         received = server.snapshots.receive_body(&headers, body.into_data_stream()) => received,
         () = wait_stopped(&server.raft) => Err(Error::Io("this node stops".to_owned())),
     };
     let (vote, snapshot) = received.inspect_err(|error| {
-        tracing::warn!(target: "kvdb::raft::server", from, %error, "a snapshot was not taken");
+        tracing::warn!(from, %error, "a snapshot was not taken");
     })?;
     let known = run_blocking(|| term_changes(&*snapshot.snapshot.view()?))?;
     server.check_history(
@@ -291,7 +291,7 @@ async fn install(State(server): State<Server>, headers: HeaderMap, body: Body) -
 async fn checkpoint(State(server): State<Server>, headers: HeaderMap) -> PeerResponse {
     let to = server.identity.check_member(&headers)?;
     let (vote, snapshot) = (server.take_checkpoint)().await?;
-    tracing::info!(target: "kvdb::raft::server", to, "sending a checkpoint to a member that asked for it");
+    tracing::info!(to, "sending a checkpoint to a member that asked for it");
     let size = size_header(&snapshot.snapshot)?;
     let index = snapshot.meta.last_log_id.map_or(0, |log_id| log_id.index);
     let transfer = Transfer::begin(&server.compaction, to, index);

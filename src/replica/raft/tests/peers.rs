@@ -1,17 +1,21 @@
 //! The nodes that a member talks to.
 
-use http::StatusCode;
+use std::sync::Arc;
+
+use axum::Router;
+use http::{StatusCode, Uri};
 use kvdb_rows::error::Error;
-use kvdb_rows::version::VERSION;
+use kvdb_rows::version::{FLOOR, VERSION};
 use openraft::raft::TransferLeaderRequest;
 use openraft::storage::RaftLogStorage;
+use parking_lot::Mutex;
 
 use super::network::Network;
 use super::node::{Disk, Node, peer, timing};
 use super::{a_while, until};
-use crate::peer::{Peer, PeerIdentity};
-use crate::raft::ProposalOutcome;
+use crate::peer::{HELLO, Peer, PeerIdentity};
 use crate::raft::types::Vote;
+use crate::raft::{ProposalOutcome, Timing};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_route_refuses_a_request_that_is_not_from_this_cluster_for_this_disk() {
@@ -50,6 +54,30 @@ async fn a_member_with_an_older_binary_gets_neither_entries_nor_a_snapshot() {
         assert_eq!((learner.applied(), leader.group.acknowledged_by(2)), (before, Some(before)));
         leader.connector.identity.set_cluster_version(VERSION);
         learner.catches_up(&leader).await;
+    }
+}
+
+/// An old voter would elect this node, or keep it in office, and then get no entries from it.
+#[tokio::test(flavor = "multi_thread")]
+async fn below_the_floor_a_member_with_an_older_binary_is_only_asked_for_its_version() {
+    let eager = Timing { election_ms: 100, ..timing() };
+    for restarted in [1, 2] {
+        let leader = Node::leader(&timing()).await;
+        let follower = leader.add_voter(2).await;
+        let network = leader.network.clone();
+        let mut disks = vec![leader.stop().await, follower.stop().await];
+        let paths = Arc::new(Mutex::new(Vec::new()));
+        let seen = Arc::clone(&paths);
+        let old = Router::new().fallback(async move |uri: Uri| {
+            seen.lock().push(uri.path().to_owned());
+            [("x-kvdb-peer-version", (FLOOR - 1).to_string())]
+        });
+        network.routes.lock().insert(3 - restarted, old);
+        let disk = disks.remove(usize::try_from(restarted).unwrap() - 1);
+        let node = Node::start(restarted, &network, &eager, disk).await;
+        until("it is refused", || node.connector.identity.outdated_peer().is_some()).await;
+        a_while().await;
+        assert!(paths.lock().iter().all(|path| path == HELLO), "{restarted}: {paths:?}");
     }
 }
 

@@ -91,7 +91,7 @@ fn compare_search(
 fn indexes_and_searches_equal_a_plain_scan() {
     for (seed, rules) in (0..4).zip([Rules::First, Rules::Second].into_iter().cycle()) {
         println!("seed {seed}");
-        let (mut db, mut rng) = (Db::of_version("5"), Rng::with_seed(seed));
+        let (mut db, mut rng) = (Db::new(), Rng::with_seed(seed));
         db.create("each", &format!("r each(x.y.z) rules={}", u64::from(rules)));
         db.create("search", &format!("r words(x.y.z) g n counted rules={}", u64::from(rules)));
         let (mut records, mut matches) = (BTreeMap::new(), 0);
@@ -120,7 +120,7 @@ fn indexes_and_searches_equal_a_plain_scan() {
 #[test]
 fn the_work_of_a_partial_word_does_not_grow_with_the_records() {
     let reads = |records: u32| {
-        let mut db = Db::of_version("5");
+        let mut db = Db::new();
         db.create("i", "r words(t)");
         for n in 0..records {
             let text = format!(

@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::kv::index::Rules;
 
 fn finds(field: &str, record: &serde_json::Value, value: &str) -> bool {
-    let mut db = Db::of_version("5");
+    let mut db = Db::new();
     let definition = Definition { fields: vec![Field::parse(field).unwrap()], ..defined("r x") };
     db.change(&Change::Create(named("i"), definition)).unwrap();
     db.set("r", &record.to_string()).unwrap();
@@ -79,7 +79,7 @@ fn the_second_rules_are_those_of_the_recorded_unicode_version() {
 
 #[test]
 fn a_unique_index_sees_into_lists() {
-    let (mut db, record) = (Db::of_version("5"), r#"{"emails":[{"address":"k@x"}]}"#);
+    let (mut db, record) = (Db::new(), r#"{"emails":[{"address":"k@x"}]}"#);
     db.create("each", "u each(emails.address) unique");
     db.create("plain", "v emails.address unique");
     db.set("u1", record).unwrap();
@@ -90,7 +90,7 @@ fn a_unique_index_sees_into_lists() {
 
 #[test]
 fn an_index_keeps_its_rules_until_its_owner_changes_them() {
-    let mut db = Db::of_version("5");
+    let mut db = Db::new();
     db.change(&Change::Import {
         name: named("i"),
         definition: defined("r a"),
@@ -116,7 +116,7 @@ fn an_index_keeps_its_rules_until_its_owner_changes_them() {
 
 #[test]
 fn a_renamed_index_keeps_its_rules() {
-    let mut db = Db::of_version("5");
+    let mut db = Db::new();
     for (name, definition) in [("old", "r a rules=1"), ("new", "r a")] {
         db.run(|txn| switch(txn, &[(name.to_owned(), defined(definition))].into())).unwrap();
         assert_eq!((&*db.infos()[0].name, db.infos()[0].rules), (name, Rules::First));
@@ -125,7 +125,7 @@ fn a_renamed_index_keeps_its_rules() {
 
 #[test]
 fn a_partial_word_with_many_completions_in_long_records_stays_within_the_limit_heavy() {
-    let mut db = Db::of_version("5");
+    let mut db = Db::new();
     db.create("i", "r words(t)");
     let text = (0..20).map(|n| format!("w{n} ")).collect::<String>() + &"x ".repeat(6000);
     (0..300).for_each(|n| db.set(&format!("r{n}"), &json!({ "t": text }).to_string()).unwrap());
@@ -135,17 +135,8 @@ fn a_partial_word_with_many_completions_in_long_records_stays_within_the_limit_h
 }
 
 #[test]
-fn the_second_rules_need_their_cluster_version() {
-    let mut db = Db::new();
-    for definition in ["r a rules=2", "r a rules=1", "r unaccent(a)", "r \"a(b)\""] {
-        let error = db.change(&Change::Create(named("i"), defined(definition))).unwrap_err();
-        assert!(error.to_string().contains("cluster version 5"), "{definition}");
-    }
-}
-
-#[test]
 fn a_definition_that_sees_nothing_gets_a_warning() {
-    let mut db = Db::of_version("5");
+    let mut db = Db::new();
     db.set("r1", r#"{"Email":"a","l":[{"a":1}]}"#).unwrap();
     for (definition, expected) in [
         ("r Email each(l.a)", None),

@@ -1,7 +1,7 @@
 //! Counts the jobs of each work queue, so that reading the counts takes no scan of the backlog.
 //!
 //! Every write of a key updates them, because users may delete or import the keys of a queue directly. The rows are in the table
-//! of indexes, under the number 0 that no index has, where the backup commands of earlier releases accept them.
+//! of indexes, under the number 0 that no index has.
 //!
 //! | kind | rest of the name | value |
 //! |---|---|---|
@@ -14,6 +14,7 @@ use bytes::Bytes;
 use memchr::memmem;
 use serde::{Deserialize, Serialize};
 
+use crate::encoding;
 use crate::error::Result;
 use crate::kv::id::BucketId;
 use crate::kv::keyspace::{Row, Table, prefix_end};
@@ -22,7 +23,6 @@ use crate::kv::record::Record;
 use crate::kv::store::{self, View};
 use crate::kv::transaction::Transaction;
 use crate::mutant::{self, Mutant};
-use crate::{encoding, version};
 
 /// Separates the name of a queue from the rest of its keys.
 pub const QUEUE: &str = "@queue:";
@@ -43,7 +43,7 @@ const CATCH_UP_KEYS: usize = if crate::IN_UNIT_TESTS { 3 } else { 256 };
 struct Tally {
     jobs: u64,
     dead: u64,
-    /// The keys from this one on are not counted yet, because some are older than cluster version 6.
+    /// The keys from this one on are not counted yet, because some were stored without counts.
     uncounted: Option<Bytes>,
 }
 
@@ -138,9 +138,6 @@ impl Transaction {
             return new.map_or(Ok(()), |state| self.recount_lease(queue, state));
         }
         let mut tally = self.tally(queue)?;
-        if tally.uncounted.is_some() && store::cluster_version(&*self.view)? < version::QUEUES {
-            return Ok(());
-        }
         if let (Counted::Dead(id), None) = (counted, new)
             && let Ok(failure) = Key::parse(Bytes::from([queue, b"failure:", id].concat()))
         {

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use kvdb_core::error::Error;
+use kvdb_core::text::{BYTE_ORDER_MARK, without_bom};
 use mlua::{Lua, LuaString, Table, Value, Variadic};
 use smallvec::SmallVec;
 
@@ -18,7 +19,6 @@ use crate::script::kind::CallKind;
 use crate::script::log::REJECTED_INPUT;
 use crate::script::luau::binding::function;
 use crate::script::luau::budget::OrMessage;
-use crate::script::luau::compile::BYTE_ORDER_MARK;
 use crate::script::luau::raw::{Cursor, FIRST, SECOND, Slot, Stack, THIRD, with_stack};
 use crate::script::luau::stack::raise;
 
@@ -65,7 +65,7 @@ struct Sources {
     is_form: bool,
     /// True if the body is JSON, but `kvdb.var` has it as a form.
     is_also_form: bool,
-    /// True if the body only fills in absent parameters. It may be an uploaded file, which release 0.7 did not read.
+    /// True if the body only fills in absent parameters. It may be an uploaded file.
     is_fallback: bool,
     /// The media type of a body that has no parameters which can be read.
     unread: Option<String>,
@@ -293,11 +293,7 @@ fn read(
 
 /// The first byte of a text that may be JSON.
 fn json_start(text: &[u8]) -> Option<u8> {
-    text.strip_prefix(BYTE_ORDER_MARK.as_bytes())
-        .unwrap_or(text)
-        .trim_ascii_start()
-        .first()
-        .copied()
+    without_bom(text).trim_ascii_start().first().copied()
 }
 
 /// Ends the call as `kvdb.abort(400, message)` does.

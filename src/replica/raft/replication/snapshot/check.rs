@@ -75,8 +75,6 @@ impl Check {
         match &self.early {
             // An error means that the check has ended.
             Some((_, arrived)) => drop(arrived.send(()).ok()),
-            // Releases before 0.4 send the tables first.
-            None if !directory.join("CURRENT").exists() => {}
             None => {
                 let (arrived, arrivals) = channel();
                 let verify = move |reader: &Reader| {

@@ -9,7 +9,7 @@
 //! does openraft learn of it.
 //!
 //! First the sender requests the receiver's *inventory* of [table files](crate::storage::KeptTables), and then skips those. So
-//! an interrupted transfer resumes. Releases before 0.4 have no inventory, and get every file.
+//! an interrupted transfer resumes.
 //!
 //! Clients should notice little of all this. Reading on the leader and checking on the receiver need
 //! processor time that clients need too, so they run on threads with a lower priority, and keep a
@@ -33,7 +33,7 @@ pub(super) use sender::{parts, size_header, table_sizes};
 use crate::raft::wire;
 use crate::storage::TableId;
 
-/// The header with the size of all files, for the receiver's progress. Releases before 0.4 do not send it.
+/// The header with the size of all files, for the receiver's progress.
 const SIZE_HEADER: &str = "x-kvdb-snapshot-bytes";
 
 /// One frame of a snapshot. The order of the variants is part of the protocol.
