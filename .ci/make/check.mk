@@ -21,7 +21,7 @@ check-full: ## Run CI and the nightly checks: the whole outside suites, more cam
 .PHONY: release-check
 release-check: ## Run every check, with fresh seeds or SEED=n; three to four hours, as root
 	@seed=$(FRESH_SEED); KVDB_NO_SKIPS=1 .ci/steps.sh release-check advisories "check-full SEED=$$seed" \
-		test-releases release-campaigns test-full bench-check \
+		 test-full bench-check \
 		"fuzz SEED=$$seed" "operations SEED=$$seed SEEDS=40" \
 		"jepsen FAILPOINTS=1 MINUTES=5 SEED=$$seed" "jepsen PROGRESS=1 SEED=$$seed" "mutants SEED=$$seed" \
 		"mutation SINCE=$$(cat cluster-tests/tests/released/$(LATEST_RELEASE)/commit)" package-test test-shipped
@@ -51,18 +51,14 @@ test-overload: $(RUN_BUILD) setup-tests setup-clients ## Measure overload contro
 			cluster-tests/tests/outside/$$tests || code=1; \
 	done; exit $$code
 
-.PHONY: test-releases
-test-releases: build setup-nextest setup-all-released setup-clients ## Test upgrades from the releases before the latest
-	@$(NEXTEST) --tests --profile releases $(T)
-
 .PHONY: test-full
-test-full: build setup-nextest setup-all-released setup-clients ## Run the long tests at their full size; other targets run them smaller
+test-full: build setup-nextest setup-released setup-clients ## Run the long tests at their full size; other targets run them smaller
 	@KVDB_TEST_FULL=1 .ci/nextest.sh --workspace --cargo-profile $(PROFILE) --test cluster --profile full $(T)
 
 # Other targets test a build with assertions. The shipped one has other optimizations and a static RocksDB.
 .PHONY: test-shipped
 test-shipped: release build setup-nextest setup-tests setup-lab ## Run the HTTP contract and a short fault campaign on the binary of `make release`
-	@KVDB_BIN=$(CARGO_TARGET_DIR)/release/kvdb $(NEXTEST) --test cluster -E 'test(/^(http_contract|commands|scripts|released)::/)'
+	@KVDB_BIN=$(CARGO_TARGET_DIR)/release/kvdb $(NEXTEST) --test cluster -E 'test(/^(http_contract|commands|scripts|contract|released)::/)'
 	@KVDB_BIN=$(CARGO_TARGET_DIR)/release/kvdb $(SHORT) --reports $(REPORTS)-shipped --histories 3
 
 .PHONY: lint
@@ -112,19 +108,16 @@ setup-runner:
 	@rustup component add clippy rustfmt
 	@git config --global --add safe.directory '$(CURDIR)'
 
-.PHONY: setup-released setup-all-released
+.PHONY: setup-released
 setup-released: binary
-	@.ci/setup/released.sh tests $(RELEASE)
-
-setup-all-released: binary
-	@.ci/setup/released.sh tests $(RELEASES)
+	@.ci/setup/released.sh tests $(LATEST_RELEASE)
 
 .PHONY: smoke
 smoke: $(RUN_BUILD) ## Start three nodes, check the examples and a failover, and stop them
 	@KVDB_BIN=$(RUN_BIN) $(CLUSTER) smoke
 
 .PHONY: package-test
-package-test: setup-package setup-deploy ## Test the packages, the image and the manifests of deploy/; as root. K=kubernetes selects, RELEASE=0.2
+package-test: setup-package setup-deploy ## Test the packages, the image and the manifests of deploy/; as root. K=kubernetes  selects
 	@# Packages run on a bare system, so both binaries need the static RocksDB.
 	@$(MAKE) --no-print-directory setup-released ROCKSDB=source KVDB_RELEASES=$(KVDB_RELEASES)/static
-	@KVDB_RELEASED=$(KVDB_RELEASES)/static/kvdb-$(RELEASE) deploy/test/run.sh $(KVDB_BIN) $(if $(K),-k $(K))
+	@KVDB_RELEASED=$(KVDB_RELEASES)/static/kvdb-$(LATEST_RELEASE) deploy/test/run.sh $(KVDB_BIN) $(if $(K),-k $(K))

@@ -24,9 +24,9 @@ SHORT = $(JEPSEN) run --seed $(SHORT_SEED) --seconds 20
 
 # The campaigns of each tier run several at a time: each has its own namespaces, and limits its request rate.
 TOGETHER := --no-print-directory --jobs 4 --keep-going --output-sync
-.PHONY: short-campaigns nightly-campaigns release-campaigns
+.PHONY: short-campaigns nightly-campaigns
 short-campaigns: build setup-lab setup-released
-	@$(MAKE) $(TOGETHER) campaign-ci mixed-campaign-$(LATEST_RELEASE)
+	@$(MAKE) $(TOGETHER) campaign-ci campaign-mixed
 
 # A history draws only a few kinds of faults, so `faults` injects each kind once. The kinds that it lacks have named campaigns.
 # `overload` and `operations` run at full speed, which would starve the other campaigns. Seven seeds take every kind of step.
@@ -48,11 +48,9 @@ nightly-operations:
 	@$(OPERATIONS) --seed $(CAMPAIGN_SEED) --seeds 7
 	@$(OPERATIONS) --seed $(CAMPAIGN_SEED) --setup continuous,s3 --steps full
 
-release-campaigns: build setup-lab setup-all-released
-	@$(MAKE) $(TOGETHER) $(addprefix mixed-campaign-,$(filter-out $(LATEST_RELEASE),$(RELEASES)))
-
 ONE_HISTORY := --seed $(CAMPAIGN_SEED) --histories 1 --nodes 3
 CAMPAIGN.ci := --seed $(SHORT_SEED) --histories 2
+CAMPAIGN.mixed := --seed $(SHORT_SEED) --histories 2 --knobs mixed --nodes 3
 CAMPAIGN.nightly := --seed $(CAMPAIGN_SEED) --histories 2
 CAMPAIGN.progress := $(ONE_HISTORY) --progress --faults partition-leader --load idle --rtt 200
 CAMPAIGN.overload := $(ONE_HISTORY) --progress --faults overload --load idle --rtt 0
@@ -68,11 +66,6 @@ CAMPAIGN.coordination := $(ONE_HISTORY) --workloads fencing,queue --faults kill-
 
 campaign-%:
 	@$(JEPSEN) run --seconds 20 --reports $(REPORTS)-$* $(or $(CAMPAIGN.$*),$(error there is no campaign `$*`))
-
-# Most upgrades start from the latest release.
-mixed-campaign-%:
-	@KVDB_RELEASED=$(KVDB_RELEASES)/kvdb-$* $(SHORT) --reports $(REPORTS)-mixed-$* --knobs mixed --nodes 3 \
-		--histories $(if $(filter $(LATEST_RELEASE),$*),2,1)
 
 .PHONY: faults
 faults: $(JEPSEN_BUILD) ## Check that each kind of fault can be injected and removed; FAULTS=a,b NODES=n FAILPOINTS=1
@@ -98,7 +91,7 @@ build-mutants: build
 	@cargo build $(WORKSPACE) --bin kvdb # restores the binary without bugs
 
 .PHONY: mutants mutants-campaign mutants-operations
-mutants: build-mutants setup-lab $(if $(filter-out campaign,$(or $(BY),all)),setup-all-released) ## Check that the campaigns catch planted bugs; BY=campaign|operations, and with the first MUTANTS=a,b
+mutants: build-mutants setup-lab  ## Check that the campaigns catch planted bugs; BY=campaign|operations, and with the first MUTANTS=a,b
 	@.ci/steps.sh mutants $(addprefix mutants-,$(or $(BY),campaign operations))
 
 # In three parts at once, because a campaign mostly waits. Named mutants run one after the other.
@@ -110,10 +103,9 @@ mutants-part-%:
 	@$(JEPSEN) mutants --part $* --parts $(if $(MUTANTS),1,3) --reports $(REPORTS)/mutants --seconds $(or $(SECONDS),16) \
 		$(call comma_flag,MUTANTS,only) $(call comma_flag,MINUTES,minutes) $(call comma_flag,SEED,seed)
 
-# The known faults of 0.2, and a planted bug for each invariant.
+# A planted bug for each invariant.
 mutants-operations:
-	@KVDB_RELEASED=$(KVDB_RELEASES)/kvdb-0.2 $(OPERATIONS) --find released
-	@KVDB_BIN=$(MUTANTS_BIN) $(OPERATIONS) --find mutants
+	@KVDB_BIN=$(MUTANTS_BIN) $(OPERATIONS) --find-mutants
 	@(KVDB_BIN=$(MUTANTS_BIN) KVDB_MUTANT=any-token-calls $(NEXTEST) --test cluster script_tokens 2>&1 || true) | grep 'listed by closed'
 
 .PHONY: simulate

@@ -23,11 +23,8 @@ unexport ROCKSDB_LIB_DIR ROCKSDB_STATIC
 PROFILE := test-release
 export KVDB_BIN := $(CARGO_TARGET_DIR)/$(PROFILE)/kvdb
 export PATH := $(KVDB_TOOLS)/bin:$(PATH)
-RELEASES := $(shell ls -v cluster-tests/tests/released | grep '^[0-9]')
-LATEST_RELEASE := $(lastword $(RELEASES))
-# The release that mixed-version campaigns and the package test start from.
-RELEASE ?= $(LATEST_RELEASE)
-export KVDB_RELEASED ?= $(KVDB_RELEASES)/kvdb-$(RELEASE)
+LATEST_RELEASE := $(lastword $(shell ls -v cluster-tests/tests/released | grep '^[0-9]'))
+export KVDB_RELEASED ?= $(KVDB_RELEASES)/kvdb-$(LATEST_RELEASE)
 # With the whole workspace and one profile, each dependency has the same features everywhere and is compiled once.
 WORKSPACE := --locked --workspace --profile $(PROFILE)
 # `bench` has no test to build here. It depends on all other packages, so the dependencies keep their usual features.

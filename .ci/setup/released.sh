@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Builds the binaries of earlier releases from their commits, once per machine. Run it through make.
+# Builds the binary of the latest release from its commit, once per machine. Run it through make.
 #
-# usage: .ci/setup/released.sh tests VERSION...     for tests, as $KVDB_RELEASES/kvdb-VERSION
+# usage: .ci/setup/released.sh tests VERSION        for tests, as $KVDB_RELEASES/kvdb-VERSION
 #        .ci/setup/released.sh bench VERSION FILE   fully optimized, as it was shipped; PGO=0 omits the training run
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -17,7 +17,7 @@ tables() { awk -v wanted="$1" '/^\[/ { is_profile = /^\[profile\./ } is_profile 
 
 # usage: build VERSION PROFILE FILE MINUTES
 build() (
-    version=$1 profile=$2 file=$3 minutes=$4 options=()
+    version=$1 profile=$2 file=$3 minutes=$4 
     [ -f "$folders/$version/commit" ] || die "there is no release $version in $folders"
     commit=$(<"$folders/$version/commit")
     # A binary that exists need not wait for the build of another.
@@ -38,24 +38,22 @@ build() (
         # With today's settings, cargo reuses each dependency whose version and features are unchanged.
         { git show "$commit:Cargo.toml" | tables 0; tables 1 <Cargo.toml; } >"$work/Cargo.toml"
         cp -r .cargo "$work/"
-        # Up to 0.6 this package is the whole server, which today's profile would leave unoptimized.
-        [ -f "$work/src/core/Cargo.toml" ] || options=(--config "profile.$profile.package.kvdb.opt-level=1")
     fi
     # The result goes elsewhere, so that it does not replace the current binary. In the shared build directory, the names
     # of a crate's files depend on its version, so they do not replace the current ones either.
     export CARGO_BUILD_BUILD_DIR=$CARGO_TARGET_DIR CARGO_TARGET_DIR=$work/target CARGO_INCREMENTAL=0
     cd "$work"
-    # This is the release's own script. Up to 0.5 it has only this path, and later releases have a link there.
-    [ "$profile" != release ] || flags=$(deploy/profile.sh)
+    # This is the release's own script.
+    [ "$profile" != release ] || flags=$(.ci/setup/profile.sh)
     [ -z "${flags:-}" ] || export RUSTFLAGS=$flags
-    cargo build --locked --workspace --bin kvdb --profile "$profile" "${options[@]}"
+    cargo build --locked --workspace --bin kvdb --profile "$profile" 
     cp "target/$profile/kvdb" "$file.tmp"
     mv "$file.tmp" "$file"
     rm -rf "$work"
 )
 
 case "${1:-}" in
-    tests) for release in "${@:2}"; do build "$release" test-release "$KVDB_RELEASES/kvdb-$release" '3 to 6'; done ;;
+    tests) build "$2" test-release "$KVDB_RELEASES/kvdb-$2" '3 to 6' ;;
     bench) build "$2" release "$3" '20 to 50' ;;
-    *) die "usage: .ci/setup/released.sh tests VERSION... | bench VERSION FILE" ;;
+    *) die "usage: .ci/setup/released.sh tests VERSION | bench VERSION FILE" ;;
 esac

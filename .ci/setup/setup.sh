@@ -8,7 +8,7 @@
 #
 # environment: KVDB_CACHE           directory for RocksDB and the target directory (~/.cache/kvdb)
 #              CARGO_TARGET_DIR     use this target directory instead
-#              KVDB_RELEASES        directory of the released binaries: kvdb-0.1, kvdb-0.2 and so on
+#              KVDB_RELEASES        directory of the released binaries
 #              LIBCLANG_PATH        directory of libclang, if it is in an unusual place
 set -euo pipefail
 # The script may be called through its link in deploy/.

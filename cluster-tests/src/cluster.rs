@@ -84,6 +84,16 @@ impl Cluster {
     /// # Panics
     /// When the directory cannot be made.
     pub fn launch_at(launch: &Launch, dir: PathBuf, places: Vec<Location>) -> Self {
+        let mut cluster = Cluster::prepare_at(launch, dir, places);
+        cluster.nodes.iter_mut().for_each(|node| node.process.start());
+        cluster
+    }
+
+    /// The same, without starting a node.
+    ///
+    /// # Panics
+    /// When the directory cannot be made.
+    pub fn prepare_at(launch: &Launch, dir: PathBuf, places: Vec<Location>) -> Self {
         std::fs::create_dir_all(&dir).expect("the cluster's directory can be made");
         let mut flags = launch.flags.clone();
         flags.extend(["--admin-key".to_owned(), ADMIN_KEY.to_owned()]);
@@ -112,7 +122,6 @@ impl Cluster {
             if !launch.binaries.is_empty() {
                 node.process.take_turns(&launch.binaries);
             }
-            node.process.start();
         }
         cluster
     }

@@ -41,18 +41,6 @@ pub fn released_binary() -> Option<PathBuf> {
     path.is_file().then_some(path)
 }
 
-/// The version of the released binary, such as `0.3`.
-pub fn released_version() -> Option<String> {
-    let output = Command::new(released_binary()?).arg("--version").output().ok()?;
-    let text = String::from_utf8(output.stdout).ok()?;
-    Some(text.split_whitespace().nth(1)?.rsplit_once('.')?.0.to_owned())
-}
-
-/// Returns true for a release, such as `0.3`, whose version is lower than `0.MINOR`.
-pub fn is_before(release: &str, minor: u32) -> bool {
-    release.strip_prefix("0.").and_then(|own| own.parse().ok()).is_some_and(|own: u32| own < minor)
-}
-
 /// Returns true if the binary under test was built with the feature `mutants`.
 pub fn has_failpoints() -> bool {
     static HAS: std::sync::OnceLock<bool> = std::sync::OnceLock::new();

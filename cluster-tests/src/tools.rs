@@ -20,7 +20,7 @@ pub fn sized<T>(small: T, full: T) -> T {
 /// these tests with the default election timeout.
 pub(crate) fn tolerant_options() -> &'static [(&'static str, &'static str)] {
     const NO_SLOW_SCRIPTS: (&str, &str) = ("KVDB_SCRIPT_SLOW_MS", "600000");
-    let tiers = ["_timed", "_ci", "_sample", "_timed_on_disk", "_nightly", "_releases"];
+    let tiers = ["_timed", "_ci", "_sample", "_timed_on_disk", "_nightly"];
     let applies = env::var("NEXTEST_BINARY_ID").is_ok_and(|id| id.ends_with("::cluster"))
         && env::var("NEXTEST_TEST_NAME")
             .is_ok_and(|name| !tiers.iter().any(|end| name.ends_with(end)));
@@ -60,19 +60,19 @@ pub fn has(program: &str) -> bool {
 
 /// Returns a tool that `.ci/setup/tools.sh` installs; otherwise skips the test.
 pub fn tool(path: &str) -> Option<PathBuf> {
-    installed("KVDB_TOOLS", path, "make setup-clients")
-}
-
-/// Returns the binary of a release, such as `0.1`; otherwise skips the test.
-pub fn release(version: &str) -> Option<PathBuf> {
-    installed("KVDB_RELEASES", &format!("kvdb-{version}"), "make setup-released")
-}
-
-fn installed(variable: &str, path: &str, remedy: &str) -> Option<PathBuf> {
-    let found = env::var_os(variable).map(|dir| PathBuf::from(dir).join(path));
+    let found = env::var_os("KVDB_TOOLS").map(|dir| PathBuf::from(dir).join(path));
     let found = found.filter(|tool| tool.exists());
     if found.is_none() {
-        skip(&format!("{path} is not installed ({remedy})"));
+        skip(&format!("{path} is not installed (make setup-clients)"));
+    }
+    found
+}
+
+/// Returns the binary of the latest release; otherwise skips the test.
+pub fn release() -> Option<PathBuf> {
+    let found = crate::process::released_binary();
+    if found.is_none() {
+        skip("the latest release is not built (make setup-released)");
     }
     found
 }

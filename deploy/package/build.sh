@@ -4,7 +4,6 @@
 # usage: deploy/package/build.sh BINARY [deb] [tarball] [image]     without a name, all three
 #
 # environment: PACKAGES       directory for the results (`packages` beside the binary)
-#              KVDB_MANUAL    binary that writes the manual pages and completions; version 0.1 cannot
 #
 # Version and architecture are those of the binary. No Docker daemon is needed. Without root, buildah needs
 # the package uidmap.
@@ -25,7 +24,6 @@ done
 
 [[ $(ldd "$binary") != *librocksdb* ]] || die "$binary needs a shared RocksDB, which servers lack: use \`make package\`"
 
-manual="${KVDB_MANUAL:-$binary}"
 version=$("$binary" --version | sed 's/^kvdb //')
 machine=$(dpkg --print-architecture)
 out="${PACKAGES:-$(dirname "$binary")/packages}"
@@ -48,11 +46,11 @@ stage() {
     install -D "$binary" "$prefix/bin/kvdb"
     # The names of functions stay, for the backtraces of panics.
     strip --strip-debug "$prefix/bin/kvdb"
-    "$manual" man --dir "$share/man/man1"
+    "$binary" man --dir "$share/man/man1"
     mkdir -p "$share/bash-completion/completions" "$share/zsh/vendor-completions" "$share/fish/vendor_completions.d"
-    "$manual" completions bash >"$share/bash-completion/completions/kvdb"
-    "$manual" completions zsh >"$share/zsh/vendor-completions/_kvdb"
-    "$manual" completions fish >"$share/fish/vendor_completions.d/kvdb.fish"
+    "$binary" completions bash >"$share/bash-completion/completions/kvdb"
+    "$binary" completions zsh >"$share/zsh/vendor-completions/_kvdb"
+    "$binary" completions fish >"$share/fish/vendor_completions.d/kvdb.fish"
     install -D -m 644 "$checkout/deploy/kvdb.toml" "$share/doc/kvdb/kvdb.toml"
     install -D -m 644 "$checkout/deploy/kvdb.service" "$prefix/lib/systemd/system/kvdb.service"
     install -D -m 644 "$here/kvdb.sysusers" "$prefix/lib/sysusers.d/kvdb.conf"

@@ -53,7 +53,7 @@ trap 'rm -rf "$work"' EXIT
 export DPKG_DEB_COMPRESSOR_TYPE=none XZ_OPT=-0
 PACKAGES=$work/packages ../package/build.sh "$binary"
 if [ -x "${KVDB_RELEASED:-}" ]; then
-    KVDB_MANUAL=$binary PACKAGES=$work/released ../package/build.sh "$KVDB_RELEASED" deb
+     PACKAGES=$work/released ../package/build.sh "$KVDB_RELEASED" deb
 fi
 skopeo copy --quiet docker-archive:"$(echo "$work"/packages/*.tar)" oci:"$work/oci:test"
 umoci unpack --image "$work/oci:test" "$work/bundle" 2>/dev/null

@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 use cluster_tests::campaign::{self, Knobs, Load, Progress, Settings, Trial};
 use cluster_tests::lab::{self, Isolation};
-use cluster_tests::{nemesis, process, workload};
+use cluster_tests::{nemesis, workload};
 
 /// Breaks clusters of kvdb in every way it knows, and judges what their clients saw.
 ///
@@ -285,18 +285,6 @@ async fn mutants(
     passed(caught == hunts.len() && caught > 0)
 }
 
-/// Workloads, each with the releases that lack its feature.
-const UNSUPPORTED: [(&str, &[&str]); 8] = [
-    ("app", &["0.1", "0.2"]),
-    (campaign::JOBS, &["0.1", "0.2"]),
-    (campaign::INDEXES, &["0.1", "0.2", "0.3"]),
-    (campaign::LIVE, &["0.1", "0.2", "0.3"]),
-    (campaign::CACHE, &["0.1", "0.2", "0.3", "0.4"]),
-    (campaign::FENCING, &["0.1", "0.2", "0.3", "0.4"]),
-    (campaign::QUEUE, &["0.1", "0.2", "0.3", "0.4"]),
-    (campaign::TRIGGERS, &["0.1", "0.2", "0.3", "0.4", "0.5", "0.6"]),
-];
-
 impl RunArgs {
     fn settings(&self) -> Result<Settings, String> {
         let all: Vec<String> = workload::NAMES
@@ -309,15 +297,6 @@ impl RunArgs {
             return Err(format!("no workload `{name}`; there are {}", all.join(", ")));
         }
         let mut workloads = if self.workloads.is_empty() { all } else { self.workloads.clone() };
-        let release = process::released_version().unwrap_or_default();
-        for (name, releases) in UNSUPPORTED {
-            if self.knobs == Knobs::Mixed && releases.contains(&release.as_str()) {
-                if self.workloads.iter().any(|asked| asked == name) {
-                    return Err(format!("`{name}` needs a later release than {release}"));
-                }
-                workloads.retain(|other| other != name);
-            }
-        }
         if self.knobs == Knobs::Moves {
             // These expect an unbroken history, which a move ends by design.
             workloads.retain(|name| !["watch", campaign::LIVE].contains(&name.as_str()));
@@ -326,8 +305,7 @@ impl RunArgs {
             if self.nodes.is_some_and(|nodes| nodes < 3) {
                 return Err("--progress needs at least three nodes".to_owned());
             }
-            let release = (self.knobs == Knobs::Mixed).then_some(release.as_str());
-            let progress = Progress::new(self.load, self.rtt, release)?;
+            let progress = Progress::new(self.load, self.rtt);
             (progress.kinds(&self.faults)?, Some(progress))
         } else {
             (nemesis::named(&self.faults)?, None)

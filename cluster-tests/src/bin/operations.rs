@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use clap::{Parser, ValueEnum};
 use cluster_tests::campaign::print_line;
-use cluster_tests::operations::{self, FAULTS_OF_0_2, Invariant, MUTANTS, Plan, Setup, Step};
+use cluster_tests::operations::{self, Invariant, MUTANTS, Plan, Setup, Step};
 
 /// Runs operators' procedures under faults, and compares every success with a record of acknowledged writes.
 ///
@@ -34,30 +34,14 @@ struct Cli {
     /// The steps, instead of drawn ones.
     #[arg(long, value_delimiter = ',')]
     steps: Vec<Step>,
-    /// Test the campaign: succeed if it finds these bugs in the binary.
+    /// Test the campaign: succeed if it finds the planted bugs, in a build with the feature `mutants`.
     #[arg(long)]
-    find: Option<Bugs>,
-}
-
-#[derive(Clone, Copy, ValueEnum)]
-enum Bugs {
-    /// The known faults of release 0.2.
-    Released,
-    /// The planted ones, in a build with the feature `mutants`.
-    Mutants,
+    find_mutants: bool,
 }
 
 fn main() -> ExitCode {
     let cli = Cli::parse();
-    let passed = match cli.find {
-        None => campaign(&cli),
-        Some(Bugs::Released) => {
-            find(&FAULTS_OF_0_2.map(|(setup, step, broken)| (None, setup, step, broken)))
-        }
-        Some(Bugs::Mutants) => {
-            find(&MUTANTS.map(|(name, step, broken)| (Some(name), Setup::Manual, step, broken)))
-        }
-    };
+    let passed = if cli.find_mutants { find(&MUTANTS) } else { campaign(&cli) };
     if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
@@ -103,22 +87,19 @@ fn run(plan: &Plan) -> Option<u64> {
     outcome.ok()
 }
 
-/// Runs one step for each bug, with that mutant or else with `KVDB_RELEASED`. Each must break its invariant, and pass without
-/// the bug.
-fn find(bugs: &[(Option<&str>, Setup, Step, Invariant)]) -> bool {
+/// Runs one step for each bug. Each must break its invariant, and pass without the bug.
+fn find(bugs: &[(&str, Step, Invariant)]) -> bool {
     let mut scratch = tempfile::tempdir().expect("a temporary directory can be made");
-    let released = std::env::var("KVDB_RELEASED").unwrap_or_default();
-    let finds = |(mutant, setup, step, invariant): &(Option<&str>, Setup, Step, Invariant)| {
+    let finds = |(mutant, step, invariant): &(&str, Step, Invariant)| {
         let run = |variable: Option<(&str, &str)>| {
             let mut command =
                 Command::new(std::env::current_exe().expect("a process knows its executable"));
             command
-                .args(["--setup", &name(setup), "--steps", &name(step)])
+                .args(["--setup", &name(&Setup::Manual), "--steps", &name(step)])
                 .env("TMPDIR", scratch.path());
             command.envs(variable).output().expect("it can be run")
         };
-        let output =
-            run(Some(mutant.map_or(("KVDB_BIN", &released), |name| ("KVDB_MUTANT", name))));
+        let output = run(Some(("KVDB_MUTANT", mutant)));
         let text = String::from_utf8_lossy(&output.stdout);
         let (is_found, verdict) =
             match text.contains(&format!("VIOLATION {invariant:?}: {step:?}: ")) {
@@ -126,11 +107,7 @@ fn find(bugs: &[(Option<&str>, Setup, Step, Invariant)]) -> bool {
                 true if run(None).status.success() => (true, "found"),
                 true => (false, "ALSO FAILS WITHOUT THE BUG"),
             };
-        print_line(&format!(
-            "{verdict} {}: {}",
-            mutant.unwrap_or("in 0.2"),
-            text.lines().next().unwrap_or_default()
-        ));
+        print_line(&format!("{verdict} {mutant}: {}", text.lines().next().unwrap_or_default()));
         is_found
     };
     let found = std::thread::scope(|scope| {

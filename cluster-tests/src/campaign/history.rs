@@ -129,14 +129,11 @@ fn replay(plan: &Plan) -> String {
         Knobs::Tiny => String::new(),
         Knobs::Bench => " KNOBS=bench".to_owned(),
         Knobs::Moves => " KNOBS=moves".to_owned(),
-        Knobs::Mixed => {
-            format!(" KNOBS=mixed RELEASE={}", process::released_version().unwrap_or_default())
-        }
+        Knobs::Mixed => " KNOBS=mixed".to_owned(),
     };
-    let progress =
-        plan.progress.map_or(String::new(), |Conditions { load, round_trip_ms, .. }| {
-            format!(" PROGRESS=1 LOAD={load} RTT={round_trip_ms}")
-        });
+    let progress = plan.progress.map_or(String::new(), |Conditions { load, round_trip_ms }| {
+        format!(" PROGRESS=1 LOAD={load} RTT={round_trip_ms}")
+    });
     format!(
         "make jepsen SEED={} HISTORIES=1 NODES={} SECONDS={} WORKLOADS={}{faults}{knobs}{progress}",
         plan.seed,
@@ -341,7 +338,7 @@ impl LiveHistory {
         };
         let (record, mut fault) = self.install(kind.name, fault).await;
         let impaired = fault.impaired();
-        let silent = if conditions.ends_watches(kind) { &[] } else { impaired.as_slice() };
+        let silent = if super::progress::ends_watches(kind) { &[] } else { impaired.as_slice() };
         let held =
             self.record(observer, HOLD, format!("during `{fault}`"), &impaired, silent).await;
         self.undo(record, fault.as_mut()).await;

@@ -1,5 +1,4 @@
-//! Tests of the interface that users see. They run on a cluster from any folder: today's tests, and those
-//! frozen when a version was released.
+//! Tests of the interface that users see. They run on a cluster, from the files in `tests/contract/`.
 
 pub mod examples;
 pub mod hosted;

@@ -17,7 +17,7 @@ pub(crate) const SLOW_RESOLVER: &str = "slow-resolver";
 const LOOKUP_TIME: Duration = Duration::from_secs(5);
 const READ_TIME: Duration = Duration::from_millis(10);
 
-/// Kinds for progress histories. Releases before 0.6 fail under them.
+/// Kinds for progress histories.
 pub(crate) const PRESSURES: &[Kind] = &[
     Kind {
         name: "overload",

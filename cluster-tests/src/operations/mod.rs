@@ -2,7 +2,7 @@
 //!
 //! A seed draws a set-up and a sequence of [`Step`]s. One client records each write that the cluster acknowledges
 //! (`record.rs`). After each step, everything that KVdb claims about its backup is compared with that record
-//! (`oracle.rs`). Apart from pushes, jobs, `can-stop` and `--ignore-backup`, the campaign uses only what 0.2 has too, so it can be pointed at that release.
+//! (`oracle.rs`).
 
 mod jobs;
 mod oracle;
@@ -14,7 +14,7 @@ mod world;
 
 use std::path::Path;
 
-pub use plan::{FAULTS_OF_0_2, MUTANTS, Plan, Setup, Step};
+pub use plan::{MUTANTS, Plan, Setup, Step};
 pub use record::{Invariant, Violation};
 use world::World;
 

@@ -101,18 +101,6 @@ impl Plan {
     }
 }
 
-/// The faults of release 0.2: the set-up and the step that show each, and the invariant that it breaks.
-pub const FAULTS_OF_0_2: [(Setup, Step, Invariant); 8] = [
-    (Setup::Manual, Step::Rollback, Invariant::ExactRestore),
-    (Setup::Continuous, Step::Away, Invariant::TrueClaims),
-    (Setup::Manual, Step::KillCatchUp, Invariant::ExactRestore),
-    (Setup::Manual, Step::CorruptAndPrune, Invariant::SafePrune),
-    (Setup::Manual, Step::LoseNewestLog, Invariant::TrueClaims),
-    (Setup::Manual, Step::Force, Invariant::UniqueRevisions),
-    (Setup::Manual, Step::Restore, Invariant::UniqueRevisions),
-    (Setup::Manual, Step::OldFollower, Invariant::TrueReadiness),
-];
-
 /// A planted bug for each invariant, with a step that finds it.
 pub const MUTANTS: [(&str, Step, Invariant); 6] = [
     ("restore-past-end", Step::KillCatchUp, Invariant::ExactRestore),

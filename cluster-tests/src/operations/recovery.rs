@@ -245,10 +245,8 @@ impl World {
         Invariant::ExactRestore
             .check(found == expected, || format!("it has write {found}, not {expected}"))?;
         self.record.fork(found);
-        if let Some(pending) = self.pending_jobs.clone() {
-            let id = format!("due-{}", self.serial());
-            super::jobs::resume(&self.cluster, &pending, &id).await?;
-        }
+        let id = format!("due-{}", self.serial());
+        super::jobs::resume(&self.cluster, &self.pending_jobs, &id).await?;
         self.write(3).await
     }
 

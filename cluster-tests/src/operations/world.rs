@@ -44,10 +44,8 @@ pub(super) struct World {
     pub(super) random: fastrand::Rng,
     pub(super) restores: u64,
     serial: u64,
-    /// False for 0.2.
-    has_apps: bool,
     /// The list of the jobs that every restore must have.
-    pub(super) pending_jobs: Option<String>,
+    pub(super) pending_jobs: String,
     journal: File,
 }
 
@@ -84,9 +82,7 @@ impl World {
         inspector.ready().await;
         cluster.create_bucket(1, BUCKET, &format!("secret_key={SECRET_KEY}")).await;
         cluster.create_bucket(1, "probe", "").await;
-        let has_apps = cluster.cli(1, &["push", "--help"]).success;
-        let pending_jobs = if has_apps { Some(super::jobs::create(&cluster).await) } else { None };
-        // 0.2 reports an age before it has a backup, which would hide its other faults.
+        let pending_jobs = super::jobs::create(&cluster).await;
         wait::until("the first backup", TIMEOUT, async || {
             let has_base =
                 faulty_s3::files(files.as_ref()).iter().any(|path| path.ends_with("checked"));
@@ -101,7 +97,6 @@ impl World {
             record: Record::default(),
             restores: 0,
             serial: 10,
-            has_apps,
             pending_jobs,
             cluster,
             launch,
@@ -140,7 +135,7 @@ impl World {
             let key = format!("k{}", self.random.u8(..30));
             let value = (self.random.u8(..5) > 0).then(|| format!("v{}", self.record.next()));
             match self.record.next() {
-                number if self.has_apps && number.is_multiple_of(PUSH_EVERY) => {
+                number if number.is_multiple_of(PUSH_EVERY) => {
                     self.write_one(RELEASE.to_owned(), Some(number.to_string())).await?;
                 }
                 _ => self.write_one(key, value).await?,

@@ -1,4 +1,4 @@
-//! The command line against a real node: `commands.md` has the commands and what they print.
+//! The command line against a real node: `tests/contract/commands/` has the commands and what they print.
 
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -14,8 +14,8 @@ const SECOND_CLUSTER: &str = "localhost:7421";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_print_what_the_transcripts_show() {
-    // `released/behaviour.rs` runs the first transcript, which needs three nodes.
-    for file in crate::released::folders("commands.md").into_iter().skip(1) {
+    let folder = crate::contract::path("commands");
+    for file in crate::released::names_in(&folder).into_iter().map(|name| folder.join(name)) {
         if std::fs::read_to_string(&file).unwrap().contains("openssl") && !tools::has("openssl") {
             continue;
         }

@@ -75,6 +75,6 @@ async fn hot_counter_is_exact_and_its_increments_share_commits_timed_nightly() {
 /// Commits of a node so far: the syncs of its log.
 async fn commits(cluster: &Cluster, id: u64) -> u64 {
     let metrics = cluster.http.get(cluster.at(id, "/metrics")).expect(200).await.text();
-    let line = metrics.lines().find_map(|line| line.strip_prefix("kvdb_raft_log_syncs "));
+    let line = metrics.lines().find_map(|line| line.strip_prefix("kvdb_raft_log_syncs_total "));
     line.unwrap().trim().parse().unwrap()
 }

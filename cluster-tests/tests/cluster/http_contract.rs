@@ -25,12 +25,8 @@ async fn every_node_responds_as_the_contract_says_solo() {
     scenario.phase("start three nodes");
     // With the default fuel, an endless script gets 503 on a busy machine before it reaches its limit.
     let mut cluster = Launch::of(3).flag("--script-fuel", 1_000_000).start(&scenario).await;
-    let Findings { mut failures, mut error_codes } = Findings::default();
-    for folder in crate::released::folders("edge") {
-        let found = sessions::run_folder(&scenario, &mut cluster, &folder).await;
-        failures.extend(found.failures);
-        error_codes.extend(found.error_codes);
-    }
+    let Findings { failures, error_codes } =
+        sessions::run_folder(&scenario, &mut cluster, &crate::contract::path("edge")).await;
     scenario.phase("a bucket without a name gets one that cannot be guessed");
     for id in cluster.ids() {
         check_drawn_name(&cluster, id).await;

@@ -14,6 +14,7 @@ mod bulk;
 mod catch_up;
 mod commands;
 mod console;
+mod contract;
 mod corruption;
 mod counter;
 mod crashes;

@@ -152,7 +152,7 @@ async fn the_javascript_client_of_the_hosted_service_works_on_every_node_ci() {
     }
     let scenario = Scenario::begin("hosted");
     let cluster = Launch::of(3).start(&scenario).await;
-    let client = crate::released::path("0.1", "hosted/client.mjs");
+    let client = crate::contract::path("hosted/client.mjs");
     for id in cluster.ids() {
         assert_eq!(hosted::javascript(&client, cluster.url(id)), None);
     }
@@ -180,6 +180,7 @@ fn pytest_part(suite: &'static str, selection: &str) {
 const PROXIED_STREAMS: &str =
     "test_apps.py or test_batches.py or test_live.py or test_reconnects.py or test_watches.py";
 const CLIENT_STREAMS: &str = "test_lifetimes.py or test_live.py or test_subscriptions.py";
+const CONSOLE_TRUTH: &str = "test_rights.py or test_stale_actions.py or test_dry_runs.py";
 const CONSOLE_SCREENS: &str = "test_accessibility.py";
 const CONSOLE_OPERATIONS: &str = "test_apps.py or test_cluster.py or test_scale.py or test_tabs.py";
 
@@ -295,7 +296,15 @@ fn the_console_operates_apps_and_clusters_in_chromium_nightly() {
 
 #[test]
 fn the_console_edits_data_in_chromium_nightly() {
-    pytest_part("console", &format!("not ({CONSOLE_SCREENS} or {CONSOLE_OPERATIONS})"));
+    pytest_part(
+        "console",
+        &format!("not ({CONSOLE_SCREENS} or {CONSOLE_OPERATIONS} or {CONSOLE_TRUTH})"),
+    );
+}
+
+#[test]
+fn the_console_shows_what_will_happen_in_chromium_nightly() {
+    pytest_part("console", CONSOLE_TRUTH);
 }
 
 #[test]

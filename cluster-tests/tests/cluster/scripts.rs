@@ -50,12 +50,7 @@ async fn examples_answer_alike_on_every_node() {
     scenario.phase("start three nodes");
     let mut cluster = Launch::of(3).start(&scenario).await;
     let scripts = Scenario::checkout().join("deploy/examples");
-    let folders = crate::released::folders("examples");
-    let sessions = folders.iter().flat_map(|folder| read_texts(folder, "session"));
-    // Built-in modules replace these. The tests of 0.1 still run their released sources.
-    let sessions = sessions
-        .filter(|(name, _)| !["job_queue", "lock", "rate_limiter"].contains(&name.as_str()))
-        .collect();
+    let sessions = read_texts(&crate::contract::path("examples"), "session");
     let failures = examples::run_folders(&scenario, &mut cluster, &scripts, &sessions).await;
     assert!(failures.is_empty(), "\n{}", failures.join("\n"));
     cluster.agree().await;

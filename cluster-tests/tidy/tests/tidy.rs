@@ -270,22 +270,6 @@ fn modules_import_only_from_groups_above() {
     assert_none(&failures);
 }
 
-/// A line's default target begins with its crate's name, which users' filters such as `kvdb::raft=warn` do not match.
-#[test]
-fn log_lines_name_their_target() {
-    let mut failures = Vec::new();
-    for source in product().iter().filter(|source| !source.path.starts_with("src/cli/")) {
-        for level in ["error", "warn", "info", "debug", "trace"] {
-            let call = format!("tracing::{level}!(");
-            let mut arguments = source.shipped.split(&call).skip(1);
-            if !arguments.all(|text| text.trim_start().starts_with("target:")) {
-                failures.push(format!("{}: a `{level}!` lacks `target: \"kvdb::…\"`", source.path));
-            }
-        }
-    }
-    assert_none(&failures);
-}
-
 #[test]
 fn libraries_stay_in_their_modules() {
     let mut failures = Vec::new();

@@ -19,13 +19,11 @@ use fastrand::Rng;
 use serde_json::Value;
 use tokio::task::JoinSet;
 
-use super::Knobs;
 use super::audited::succeed;
 use super::live::lock;
 use super::plan::Plan;
 use crate::cluster::Cluster;
 use crate::history::{Finding, Verdict};
-use crate::process::{is_before, released_version};
 use crate::wait::{self, holds};
 use checker::{Checker, Rows};
 use client::Client;
@@ -57,12 +55,6 @@ impl Coordination {
         }
         if has(QUEUE) {
             let client = set_up::<QueueModel>(cluster, node, QUEUE, workers::SCRIPT).await;
-            let runs_before = |minor| {
-                plan.knobs == Knobs::Mixed
-                    && released_version().is_some_and(|release| is_before(&release, minor))
-            };
-            lock(&client.model).has_old_release = runs_before(6);
-            lock(&client.model).may_lack_marks = runs_before(7);
             let tasks = workers::spawn(&client, &mut rng);
             queue = Some(Workload { client, tasks });
         }

@@ -38,10 +38,6 @@ pub(super) struct QueueModel {
     pub(super) defers: BTreeMap<Lease, Effect>,
     pub(super) acks: Journal<Lease>,
     pub(super) timeline: Timeline,
-    /// True if some nodes run a release before 0.6, which may reject every deferral and every read of the counts.
-    pub(super) has_old_release: bool,
-    /// True if some nodes run a release before 0.7, which marks no delivery.
-    pub(super) may_lack_marks: bool,
 }
 
 impl QueueModel {
@@ -87,9 +83,7 @@ impl QueueModel {
 
     /// Checks that the delivery after an abandoned lease is marked, and that the one after a returned job is not.
     fn check_ended_leases(&self) -> Result<(), String> {
-        let mut checked = self.takes.iter().filter(|lease| {
-            lease.repeat == 0 && (!self.may_lack_marks || self.marked.contains(lease))
-        });
+        let mut checked = self.takes.iter().filter(|lease| lease.repeat == 0);
         checked.try_for_each(|lease| {
             let follows = |set: &BTreeSet<Lease>| {
                 self.deliveries(lease.job, lease.attempt - 1).any(|own| set.contains(own))
@@ -186,10 +180,10 @@ impl Checker for QueueModel {
         if self.acks.with(Effect::Conflict).is_empty() {
             return Some("no receipt was rejected");
         }
-        if !self.has_old_release && self.takes.iter().all(|lease| lease.repeat == 0) {
+        if self.takes.iter().all(|lease| lease.repeat == 0) {
             return Some("no deferred job was taken again");
         }
-        if !self.has_old_release && !self.timeline.has_counted_dead_letters() {
+        if !self.timeline.has_counted_dead_letters() {
             return Some("the counts never showed a dead letter");
         }
         let has_dead_letter = self.nacks.iter().any(|lease| lease.attempt == ATTEMPTS);
@@ -224,7 +218,7 @@ mod tests {
 
     /// Job 1 is acknowledged by call 0, job 2 is dead, and job 3 is queued. The push of job 4 is unknown.
     fn history() -> (QueueModel, Rows) {
-        let mut model = QueueModel { has_old_release: true, ..QueueModel::default() };
+        let mut model = QueueModel::default();
         for effect in [Effect::Committed, Effect::Committed, Effect::Committed, Effect::Unknown] {
             let job = model.begin_push();
             model.pushes.insert(job, effect);
@@ -249,9 +243,9 @@ mod tests {
     #[test]
     fn an_unknown_push_may_commit_but_a_refused_one_may_not() {
         let (mut model, mut rows) = history();
-        assert_eq!(model.finding(&rows), (1, Finding::Holds));
+        assert_eq!(model.judge(&rows), Ok(1));
         enqueue(&mut rows, 4);
-        assert_eq!(model.finding(&rows), (1, Finding::Holds));
+        assert_eq!(model.judge(&rows), Ok(1));
         model.pushes.insert(4, Effect::Refused);
         assert_violated(&model, &rows, "never pushed");
     }
@@ -321,7 +315,7 @@ mod tests {
         use Effect::{Committed, Refused, Unknown};
         for (effect, attempt) in [(Committed, 1), (Unknown, 1), (Unknown, 2), (Refused, 2)] {
             let (model, rows) = deferred(effect, attempt);
-            assert_eq!(model.finding(&rows), (1, Finding::Holds), "{effect:?} {attempt}");
+            assert_eq!(model.judge(&rows), Ok(1), "{effect:?} {attempt}");
         }
         for (effect, attempt, words) in
             [(Committed, 2, "lost attempts"), (Unknown, 3, "lost attempts"), (Refused, 1, "twice")]
@@ -337,15 +331,14 @@ mod tests {
         model.defers.insert(lease(1, 2), Effect::Committed);
         assert_violated(&model, &rows, "outdated receipt");
         model.defers.insert(lease(1, 2), Effect::Unknown);
-        assert_eq!(model.finding(&rows), (1, Finding::Holds));
+        assert_eq!(model.judge(&rows), Ok(1));
         model.deliver(1, 2);
         assert_violated(&model, &rows, "delivered twice");
     }
 
     #[test]
-    fn current_nodes_must_defer_and_count() {
+    fn nodes_must_defer_and_count() {
         let (mut model, rows) = deferred(Effect::Unknown, 2);
-        model.has_old_release = false;
         assert_eq!(model.missing(), Some("no deferred job was taken again"));
         model.deliver(3, 1);
         assert_eq!(model.missing(), Some("the counts never showed a dead letter"));
@@ -364,6 +357,6 @@ mod tests {
         model.takes.retain(|take| *take != lease(2, 2));
         assert_violated(&model, &rows, "lost attempts");
         model.unknown_takes = 1;
-        assert_eq!(model.finding(&rows), (1, Finding::Holds));
+        assert_eq!(model.judge(&rows), Ok(1));
     }
 }

@@ -52,7 +52,7 @@ async fn restores_and_imports_have_the_app() {
     let mut shop = shop("app-restore", Launch::of(1)).await;
     shop.ok("backup create backups");
     let export = shop.ok("bucket export shop").stdout;
-    assert!(export.starts_with(r#"{"export":2,"#), "{export}");
+    assert!(export.starts_with(r#"{"export":7,"#), "{export}");
     shop.write("export", export);
     for line in
         ["bucket import imported export", "restore --from backups --bucket shop --as restored"]
@@ -74,7 +74,7 @@ async fn restores_and_imports_have_the_app() {
     }
     assert_eq!(shop.ok("host list").stdout, "shop.test bucket=shop\n", "a copy takes no traffic");
     shop.ok("bucket create --id plain --secret-key s");
-    assert!(shop.ok("bucket export plain").stdout.starts_with(r#"{"export":1,"#));
+    assert!(shop.ok("bucket export plain").stdout.starts_with(r#"{"export":7,"#));
 
     shop.ok("restore --from backups --data whole");
     shop.cluster.wipe(1);

@@ -28,7 +28,7 @@ async fn the_tools_run_triggers_and_copies_carry_them_without_firing() {
     shop.fails("script try shop try.luau v=bad", "rejected by trigger `users`");
     shop.ok("backup create backups");
     let export = shop.ok("bucket export shop").stdout;
-    assert!(export.starts_with(r#"{"export":6,"#), "{export}");
+    assert!(export.starts_with(r#"{"export":7,"#), "{export}");
     shop.write("export", export);
     for line in
         ["bucket import imported export", "restore --from backups --bucket shop --as restored"]

@@ -57,7 +57,11 @@ async fn a_restore_brings_back_data_and_app_but_no_credential_and_can_be_undone(
 
     for command in report.split_once("to undo it: ").unwrap().1.trim().split(" && ") {
         let confirmed = if command.contains("restore") { " --yes" } else { "" };
-        side.ok(&format!("{}{confirmed}", command.strip_prefix("kvdb ").unwrap()));
+        // A shell would remove the quotes.
+        side.ok(&format!(
+            "{}{confirmed}",
+            command.strip_prefix("kvdb ").unwrap().replace('\'', "")
+        ));
     }
     assert_eq!(side.call("GET /shop/k").expect(200).await.text(), "bad");
     side.cluster.agree().await;

@@ -186,8 +186,8 @@ async fn a_forwarding_source_responds_as_the_contract_says_solo_nightly() {
     let launch = || Launch::of(3).flag("--script-fuel", 1_000_000);
     let old = Side::start(&scenario, "old", launch()).await;
     let new = Side::start(&scenario, "new", launch()).await;
-    let (folders, mut failures) = (crate::released::folders("edge"), Vec::new());
-    for (name, text) in folders.iter().flat_map(|folder| read_texts(folder, "session")) {
+    let mut failures = Vec::new();
+    for (name, text) in read_texts(&crate::contract::path("edge"), "session") {
         let session = Session::parse(&text).unwrap();
         let (direct, moved) = (format!("{name}-d"), format!("{name}-m"));
         new.cluster.create_bucket(1, &direct, &session.policy).await;

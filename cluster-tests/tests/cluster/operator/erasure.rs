@@ -211,32 +211,3 @@ async fn ignoring_the_backup_also_deletes_its_stuck_base_ci() {
     assert_eq!(site.disks_with(&secrets[7]), 0);
     drop(site.cluster);
 }
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn under_a_leader_of_0_8_a_compaction_erases_all_but_counted_indexes_ci() {
-    let Some(old) = cluster_tests::tools::release("0.8") else { return };
-    let mut site = Site::launch(Scenario::begin("old-leader"), Launch::of(2).binary(&old)).await;
-    site.cluster.add_node_with(3, &cluster_tests::process::binary());
-    site.cluster.ready().await;
-    site.ok("index create shop ranks f --counted --prefix r:");
-    for code in [
-        "for n = 1, 200 do kvdb.json.set('r:' .. n, {f = n}) end",
-        "for n = 2, 199 do if n % 8 ~= 3 then kvdb.delete('r:' .. n) end end",
-    ] {
-        site.cluster.put_script(1, "shop", "change", code).await;
-        site.cluster
-            .http
-            .post(site.cluster.at(1, "/shop/scripts/change"), "")
-            .follow()
-            .expect(200)
-            .await;
-    }
-    let value = secret();
-    site.ok(&format!("set shop erased {value}"));
-    site.ok("delete shop erased");
-    site.cluster.agree().await;
-    assert_eq!(site.disks_with(&value), 3);
-    site.fails("cluster compact", "needs release 0.9");
-    let erased = async || holds(site.disks_with(&value) == 0, || "it is on a disk".to_owned());
-    wait::until("the value to be erased", TIMEOUT, erased).await;
-}

@@ -14,19 +14,17 @@ use cluster_tests::tools::release;
 
 use super::PATIENCE;
 use super::wire::{
-    FORMAT, Peer, append, bytes, command, frame, number, numbers, sign, value, write,
+    FORMAT, Peer, Protocol, append, bytes, command, frame, number, numbers, sign, value, write,
 };
-use crate::released::{Release, earlier, latest};
 
 /// The table of keys.
 const KEYS: u64 = 0;
 /// More commands than a new node has executed.
 const COMMANDS_MAX: u64 = 100;
 
-/// Returns a peer that a node of the release accepts. Nodes of 0.1 state no version.
-async fn meet(old: &Release, cluster: &Cluster) -> Peer {
-    let peer = Peer::meet(cluster).await;
-    if old.cluster_version == 1 { peer } else { peer.saying_more(&old.cluster_version.to_string()) }
+/// Returns a peer that a node of the release accepts.
+async fn meet(cluster: &Cluster) -> Peer {
+    Peer::meet(cluster).await.saying_more(&Protocol::of_release().cluster_version.to_string())
 }
 
 /// Starts a node of the released version that knows the cluster secret.
@@ -36,25 +34,14 @@ async fn start(scenario: &Scenario, released: &Path) -> Cluster {
     launch.start(scenario).await
 }
 
+/// Unknown headers are ignored, so they can be added without a new cluster version.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unknown_messages_are_rejected_by_the_latest_release_ci() {
-    unknown_messages(latest()).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unknown_messages_are_rejected_by_earlier_releases() {
-    for old in earlier() {
-        unknown_messages(old).await;
-    }
-}
-
-/// Unknown headers are ignored, so they can be added without a new cluster version.
-async fn unknown_messages(old: &Release) {
-    let Some(released) = release(&old.name) else { return };
+    let Some(released) = release() else { return };
     let scenario = Scenario::begin("unknown-messages");
     scenario.phase("a node of the released version");
     let cluster = start(&scenario, &released).await;
-    let peer = meet(old, &cluster).await;
+    let peer = meet(&cluster).await;
     let (hello, nothing) = ("/peer/hello", || value(FORMAT, &[]));
 
     scenario.phase("more words, headers and signatures than it knows");
@@ -63,10 +50,9 @@ async fn unknown_messages(old: &Release) {
     newer.post(&cluster, "/peer/clock", nothing()).expect(200).await;
     let (right, wrong) =
         (sign(CLUSTER_SECRET, &peer.statement), sign("another secret", &peer.statement));
-    // Only 0.1 ignores the second signature, which a node sends while the secret is rotated.
-    let rotating = if old.name == "0.1" { 401 } else { 200 };
+    // A node sends a second signature while the secret is rotated.
     for (first, second, status) in
-        [(&right, &wrong, 200), (&wrong, &right, rotating), (&wrong, &wrong, 401)]
+        [(&right, &wrong, 200), (&wrong, &right, 200), (&wrong, &wrong, 401)]
     {
         let signed = peer.post_unsigned(&cluster, hello, nothing());
         let signed = signed.header("x-kvdb-peer-signature", first);
@@ -87,21 +73,11 @@ async fn unknown_messages(old: &Release) {
     assert_eq!(cluster.status(1).await.leader, Some(1), "nothing has happened");
 }
 
+/// The node never starts again, so nothing unknown may be proposed before every member has a binary that knows it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unknown_entry_stops_a_node_of_the_latest_release_ci() {
-    unknown_entries(latest()).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_unknown_entry_stops_nodes_of_earlier_releases() {
-    for old in earlier() {
-        unknown_entries(old).await;
-    }
-}
-
-/// The node never starts again, so nothing unknown may be proposed before every member has a binary that knows it.
-async fn unknown_entries(old: &Release) {
-    let Some(released) = release(&old.name) else { return };
+    let Some(released) = release() else { return };
+    let old = Protocol::of_release();
     let scenario = Scenario::begin("unknown-entries");
     for (name, effect) in [
         ("effect", number(old.unknown_effect)),
@@ -109,7 +85,7 @@ async fn unknown_entries(old: &Release) {
     ] {
         scenario.phase(&format!("an entry with an unknown {name}"));
         let mut cluster = start(&scenario, &released).await;
-        let peer = meet(old, &cluster).await;
+        let peer = meet(&cluster).await;
         let last = last_entry(&cluster).await;
         let entry = command(0, (0, 0), &effect);
         let appended = append(last, std::slice::from_ref(&entry), 0);
@@ -125,26 +101,15 @@ async fn unknown_entries(old: &Release) {
     }
 }
 
+/// So a row keeps its layout until the cluster's version is raised.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_layout_is_stored_but_not_read_by_the_latest_release_ci() {
-    unknown_layout(latest()).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_layout_is_stored_but_not_read_by_earlier_releases() {
-    for old in earlier() {
-        unknown_layout(old).await;
-    }
-}
-
-/// So a row keeps its layout until the cluster's version is raised.
-async fn unknown_layout(old: &Release) {
-    let Some(released) = release(&old.name) else { return };
+    let Some(released) = release() else { return };
     let scenario = Scenario::begin("unknown-layout");
     scenario.phase("a key whose row has another format");
     let cluster = start(&scenario, &released).await;
     cluster.create_bucket(1, "b", "").await;
-    let peer = meet(old, &cluster).await;
+    let peer = meet(&cluster).await;
     let last = last_entry(&cluster).await;
     let effect = write(KEYS, b"k", &value(FORMAT + 1, &[]));
     // One of them follows the command that created the bucket. The others change nothing.
@@ -164,21 +129,11 @@ async fn last_entry(cluster: &Cluster) -> (u64, u64) {
     (status.term, status.last_log_index.unwrap())
 }
 
+/// So a directory of a newer cluster is safe from an older binary.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn newer_files_are_rejected_by_the_latest_release_ci() {
-    newer_files(latest()).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn newer_files_are_rejected_by_earlier_releases() {
-    for old in earlier() {
-        newer_files(old).await;
-    }
-}
-
-/// So a directory of a newer cluster is safe from an older binary.
-async fn newer_files(old: &Release) {
-    let Some(released) = release(&old.name) else { return };
+    let Some(released) = release() else { return };
+    let old = Protocol::of_release();
     let scenario = Scenario::begin("unknown-files");
     scenario.phase("a node of the released version, stopped");
     let mut cluster = start(&scenario, &released).await;

@@ -10,7 +10,26 @@ use cluster_tests::launch::CLUSTER_SECRET;
 use rustls::crypto::ring::cipher_suite::TLS13_AES_128_GCM_SHA256;
 use rustls::crypto::tls13::OkmBlock;
 
-/// The format of version 0.1.
+/// The limits of what the latest release can read.
+#[derive(serde::Deserialize)]
+pub(super) struct Protocol {
+    /// The newest cluster version that it knows.
+    pub(super) cluster_version: u64,
+    /// The first number that it has for no effect of a command.
+    pub(super) unknown_effect: u64,
+    /// The first number that it has for no table.
+    pub(super) unknown_table: u64,
+    /// The first format of `IDENTITY` that it cannot read.
+    pub(super) unknown_identity: u8,
+}
+
+impl Protocol {
+    pub(super) fn of_release() -> Self {
+        serde_json::from_str(&crate::contract::read("interface/protocol.json")).unwrap()
+    }
+}
+
+/// The format of messages.
 pub(super) const FORMAT: u8 = 3;
 /// The node that a test plays.
 const OWN_ID: u64 = 2;

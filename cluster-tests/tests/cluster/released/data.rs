@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use cluster_tests::cluster::Cluster;
@@ -14,7 +13,7 @@ use cluster_tests::wait::{self, holds};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{RELEASES, Release, earlier, latest, names_in, path};
+use super::{FLOOR, latest, names_in, path, since, unpack};
 use crate::commands::run_transcript;
 
 /// Keeps the answers that are recorded for repeated calls until 2036.
@@ -40,10 +39,10 @@ struct Exchange {
 }
 
 /// The folder with the data that a release wrote.
-fn data_of(release: &Release) -> PathBuf {
-    let folder = path(&release.name, "");
+fn data_of(release: &str) -> PathBuf {
+    let folder = path(release, "");
     let name = names_in(&folder).into_iter().find(|name| name.starts_with("format-"));
-    folder.join(name.unwrap_or_else(|| panic!("release {} has no data", release.name)))
+    folder.join(name.unwrap_or_else(|| panic!("release {release} has no data")))
 }
 
 fn read(file: &Path) -> String {
@@ -57,17 +56,18 @@ async fn data_of_the_latest_release_opens_whole() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_of_earlier_releases_opens_whole_heavy() {
-    for release in earlier() {
+    for release in since("0.1").filter(|release| *release != latest()) {
         opens_whole(release).await;
     }
 }
 
-async fn opens_whole(release: &Release) {
+async fn opens_whole(release: &str) {
     let (scenario, data) = (Scenario::begin("released-data"), data_of(release));
     let [reads, writes] = ["reads.jsonl", "writes.jsonl"].map(|name| read(&data.join(name)));
-    scenario.phase(&format!("start a node on the data of {}", release.name));
-    unpack(&scenario, &data.join("data.tar.gz"));
+    scenario.phase(&format!("start a node on the data of {release}"));
+    unpack(scenario.dir(), &data.join("data.tar.gz"));
     let mut cluster = start(&scenario).await;
+    assert_eq!(cluster.metric(1, "kvdb_cluster_version").await, Some(FLOOR));
     check_responses(&cluster, 1, &reads).await;
 
     scenario.phase("kill it and start it again");
@@ -82,7 +82,7 @@ async fn opens_whole(release: &Release) {
     check_responses(&cluster, 2, &reads).await;
     check_responses(&cluster, 2, &writes).await;
     if data.join("commands.md").exists() {
-        unpack(&scenario, &data.join("backup.tar.gz"));
+        unpack(scenario.dir(), &data.join("backup.tar.gz"));
         run_transcript(&scenario, &cluster, &data.join("commands.md")).await;
     }
     cluster.agree().await;
@@ -90,22 +90,22 @@ async fn opens_whole(release: &Release) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn backups_restore_whole_heavy() {
-    for release in RELEASES.iter().filter(|release| release.cluster_version >= 2) {
+    for release in since("0.2") {
         restores_whole(release, "backup", &[]).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn encrypted_backups_restore_whole_heavy() {
-    for release in RELEASES.iter().filter(|release| release.cluster_version >= 4) {
+    for release in since("0.4") {
         restores_whole(release, "backup-encrypted", &["--backup-key-file", "backup.key"]).await;
     }
 }
 
-async fn restores_whole(release: &Release, archive: &str, options: &[&str]) {
+async fn restores_whole(release: &str, archive: &str, options: &[&str]) {
     let (scenario, data) = (Scenario::begin("released-backup"), data_of(release));
-    scenario.phase(&format!("restore the backup of {}", release.name));
-    unpack(&scenario, &data.join(format!("{archive}.tar.gz")));
+    scenario.phase(&format!("restore the backup of {release}"));
+    unpack(scenario.dir(), &data.join(format!("{archive}.tar.gz")));
     for args in ["backup verify backup --all", "restore --from backup --data d"] {
         let output = process::command()
             .args(args.split(' '))
@@ -116,6 +116,7 @@ async fn restores_whole(release: &Release, archive: &str, options: &[&str]) {
         assert!(output.status.success(), "{args}: {output:?}");
     }
     let cluster = start(&scenario).await;
+    assert_eq!(cluster.metric(1, "kvdb_cluster_version").await, Some(FLOOR));
     // A restore moves each bucket to a new revision. The versions of its keys stay.
     let policy = cluster.http.call("GET", cluster.at(1, "/shopa?policy"));
     let policy = policy.header("Authorization", "Bearer s3").send().await.ok().unwrap();
@@ -137,7 +138,7 @@ async fn restores_whole(release: &Release, archive: &str, options: &[&str]) {
     });
     check_responses(&cluster, 1, &reads.collect::<String>()).await;
     // The responses to the writes of earlier releases have revisions from before the restore.
-    if release.cluster_version >= 4 {
+    if since("0.4").any(|own| own == release) {
         // The policy of a new bucket shows its revision, which depends on the time of the restore.
         let writes = read(&data.join("writes.jsonl"));
         let writes = writes.split_inclusive('\n').filter(|line| !line.contains("?policy"));
@@ -145,22 +146,36 @@ async fn restores_whole(release: &Release, archive: &str, options: &[&str]) {
     }
 }
 
+/// The log deletes a bucket with a raised revision. Under today's rules, the next bucket would not start above it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_log_of_a_backup_is_replayed_under_its_own_version() {
+    let scenario = Scenario::begin("released-revision");
+    unpack(scenario.dir(), &path("0.6", "backup-of-a-raised-revision.tar.gz"));
+    let mut restore = process::command();
+    restore.args(["restore", "--from", "backup", "--data", "d"]).current_dir(scenario.dir());
+    let output = restore.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let cluster = start(&scenario).await;
+    let reply = cluster.http.get(cluster.at(1, "/next/k")).expect(200).await;
+    assert_eq!(reply.header("etag"), Some("\"1000004\""));
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn exports_of_every_format_import_whole_heavy() {
     let scenario = Scenario::begin("released-export");
     let cluster = Launch::of(1).start(&scenario).await;
-    for release in RELEASES.iter().filter(|release| release.cluster_version >= 2) {
+    for release in since("0.2") {
         let exports = exports_of(release);
-        assert!(!exports.is_empty(), "release {} has no export", release.name);
+        assert!(!exports.is_empty(), "release {release} has no export");
         for (number, file) in exports.iter().enumerate() {
             scenario.phase(&file.display().to_string());
-            let bucket = format!("copy-{}-{number}", release.name.replace('.', "-"));
+            let bucket = format!("copy-{}-{number}", release.replace('.', "-"));
             let (then, mut now) = if file.ends_with("export.jsonl") {
                 import_and_export(&cluster, &bucket, file)
             } else {
                 import_and_export_app(&cluster, &bucket, file)
             };
-            if release.name == "0.3" && file.ends_with("export-app.jsonl") {
+            if release == "0.3" && file.ends_with("export-app.jsonl") {
                 // Unlike later ones, this export has no line for the job that `app.toml` declares.
                 let declared = now.iter().position(|line| line["job"]["id"] == "app:leap");
                 now.remove(declared.expect("the import has scheduled the declared job"));
@@ -171,7 +186,7 @@ async fn exports_of_every_format_import_whole_heavy() {
     }
 }
 
-fn exports_of(release: &Release) -> Vec<PathBuf> {
+fn exports_of(release: &str) -> Vec<PathBuf> {
     let data = data_of(release);
     let names = names_in(&data).into_iter().filter(|name| name.starts_with("export"));
     names.map(|name| data.join(name)).collect()
@@ -180,9 +195,9 @@ fn exports_of(release: &Release) -> Vec<PathBuf> {
 /// Compares the responses with those that each release gave after it had imported its exports.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn imported_buckets_work_as_in_their_release_heavy() {
-    for release in RELEASES.iter().filter(|release| release.cluster_version >= 4) {
+    for release in since("0.4") {
         let scenario = Scenario::begin("released-import");
-        scenario.phase(&format!("import the exports of {}", release.name));
+        scenario.phase(&format!("import the exports of {release}"));
         let cluster = Launch::of(1).start(&scenario).await;
         let exchanges = read(&data_of(release).join("imported.jsonl"));
         for file in exports_of(release) {
@@ -226,6 +241,19 @@ fn import_and_export(cluster: &Cluster, bucket: &str, file: &Path) -> (Vec<Value
         let mut lines: Vec<Value> =
             export.lines().skip(1).map(|line| serde_json::from_str(line).unwrap()).collect();
         lines.pop();
+        // An index that names no rules has the default of its export's format.
+        let header: Value = serde_json::from_str(export.lines().next().unwrap()).unwrap();
+        let rules = if header["export"].as_u64() < Some(4) { 1 } else { 2 };
+        for line in &mut lines {
+            let place = if line.get("app").is_some() { "/app/config/indexes" } else { "/indexes" };
+            for index in line
+                .pointer_mut(place)
+                .into_iter()
+                .flat_map(|all| all.as_object_mut().unwrap().values_mut())
+            {
+                index.as_object_mut().unwrap().entry("rules").or_insert(rules.into());
+            }
+        }
         lines.iter_mut().for_each(|line| drop(line.as_object_mut().unwrap().remove("version")));
         // A job that is stored in one key is exported as three, which its copy lists in another order.
         lines.sort_by(|a, b| a["key"].as_str().cmp(&b["key"].as_str()));
@@ -234,12 +262,6 @@ fn import_and_export(cluster: &Cluster, bucket: &str, file: &Path) -> (Vec<Value
     let exported = cluster.cli(1, &["bucket", "export", bucket, "--key", "s"]);
     assert!(exported.success, "{exported:?}");
     (contents(&read(file)), contents(&exported.stdout))
-}
-
-fn unpack(scenario: &Scenario, archive: &Path) {
-    let unpacked =
-        Command::new("tar").arg("-xzf").arg(archive).current_dir(scenario.dir()).status();
-    assert!(unpacked.is_ok_and(|status| status.success()), "the data cannot be unpacked");
 }
 
 /// Starts a node on the directory `d`.

@@ -88,12 +88,3 @@ def test_what_worked_in_the_release_is_unchanged(run):
     ]
     if unintended:
         pytest.fail("\n".join([f"{len(unintended)} differences:", *unintended[:100]]), pytrace=False)
-
-
-def test_the_changes_from_0_3_to_0_4_are_found(run):
-    """Checks the comparison itself. Select it only with those two binaries."""
-    assert any(found.case.startswith("kvdb.hmac(") and "/call/results/" in found.place for found in run.differences)
-    paths = [(found.old, found.new) for found in run.differences if found.place.endswith("/kvdb.req.path")]
-    assert ("string /echo/%7Ekim", "string /echo/~kim") in paths
-    assert any(found.place.startswith("stored") and found.new == "string page:/echo/~kim" for found in run.differences)
-    assert not any(found.case.startswith("kvdb.sha256(") for found in run.differences), "it did not change"

@@ -1,4 +1,4 @@
-//! The daily commands of an earlier release work after an upgrade is finalized, because jobs and laptops are upgraded last.
+//! The daily commands of the latest release work after an upgrade is finalized, because jobs and laptops are upgraded last.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,8 +10,6 @@ use cluster_tests::launch::{ADMIN_KEY, Launch};
 use cluster_tests::process::binary;
 use cluster_tests::scenario::Scenario;
 use cluster_tests::tools::release;
-
-use crate::released::{Release, earlier, latest};
 
 /// Commands, each with a part of its output.
 const DAILY: &[(&str, &str)] = &[
@@ -82,7 +80,7 @@ impl Shell {
         assert!(raised.success, "{raised:?}");
     }
 
-    /// Runs the commands that all releases have, and leaves the copies `imported` and `restored`.
+    /// Runs the daily commands, and leaves the copies `imported` and `restored`.
     fn work(&self) {
         let dir = self.scenario.dir();
         fs::write(dir.join("hello.lua"), "kvdb.print('hello ', kvdb.var.name)").unwrap();
@@ -125,40 +123,8 @@ async fn check_jobs(cluster: &Cluster, bucket: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn those_of_0_4_work_releases() {
-    let Some(released) = release("0.4") else { return };
-    let mut shell = Shell::start(&released).await;
-    shell.upgrade().await;
-    shell.work();
-    // The entries of this index depend on rules that 0.4 lacks, so only a later command can import it.
-    shell.ok("index create shop words words(name) --prefix u:");
-    fs::write(shell.scenario.dir().join("export"), shell.ok("bucket export shop")).unwrap();
-    for (number, later) in [binary()].into_iter().chain(release(&latest().name)).enumerate() {
-        shell.released = later;
-        shell.ok(&format!("bucket import copy{number} export --secret-key s"));
-        shell.ok(&format!(r#"set copy{number} u:2 {{"name":42}}"#));
-        assert_eq!(shell.ok(&format!("index query copy{number} words 42")), "u:2\n");
-    }
-    shell.released = released;
-    shell.ok("index list copy0");
-    shell.ok("bucket export copy0");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_work_in_the_latest_release_ci() {
-    commands_work(latest()).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_work_in_earlier_releases() {
-    // Queues, locks and moves came with cluster version 5.
-    for old in earlier().iter().filter(|old| old.cluster_version >= 5) {
-        commands_work(old).await;
-    }
-}
-
-async fn commands_work(old: &Release) {
-    let Some(released) = release(&old.name) else { return };
+    let Some(released) = release() else { return };
     let mut shell = Shell::start(&released).await;
     queue(&shell.cluster, "shop", "push?attempts=1", "dead").await;
     queue(&shell.cluster, "shop", "push", "before").await;
@@ -195,8 +161,8 @@ async fn commands_work(old: &Release) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_starts_above_a_bucket_that_follows_a_raised_one_releases() {
-    let Some(released) = release("0.6") else { return };
+async fn a_copy_starts_above_a_bucket_that_follows_a_raised_one_ci() {
+    let Some(released) = release() else { return };
     let mut shell = Shell::start(&released).await;
     shell.upgrade().await;
     let Shell { cluster, scenario, .. } = &shell;
