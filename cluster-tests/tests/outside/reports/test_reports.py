@@ -166,6 +166,23 @@ def test_undoing_a_repair_keeps_later_changes(db, sh, http):
     assert changed == ["payment:5", "payment:6", *conflicts]
 
 
+@pytest.mark.parametrize("between", [0, 3000])
+def test_the_undo_is_right_after_an_import(sh, tmp_path, between):
+    """An import gives each group of keys one version, so a record and its copy share one only by chance."""
+    repair, undo = blocks("Make a repair that you can undo")
+    paid = {"cents": 1250, "day": "2026-02-14"}
+    refunded = paid | {"cents": 1, "refunded": True}
+    rows = {"payment:1": paid, "payment:2": paid} | {f"stock:{n}": {"count": n} for n in range(between)}
+    (tmp_path / "rows.json").write_text(json.dumps(rows))
+    sh("kvdb load shop rows.json")
+    sh(repair)
+    sh(f"kvdb set shop payment:2 '{json.dumps(refunded)}'")
+    sh("kvdb bucket export shop | kvdb bucket import imported - --secret-key S")
+
+    assert re.findall(r"^undo:.*", sh(undo.replace("shop", "imported")), re.MULTILINE) == ["undo:fee:payment:2"]
+    assert stored(sh, "imported", "payment:") == {"payment:1": paid, "payment:2": refunded}
+
+
 def test_the_history_names_each_writer(sh, http, tmp_path):
     (tmp_path / "db/scripts").mkdir(parents=True)
     for name, text in {
