@@ -9,7 +9,7 @@ from servers import HOST, Certificates, Cluster, Server  # noqa: E402
 
 OPTIONS = {
     "default": (3,),
-    "forwarding": (3, "--script-routing", "forward", "--trusted-proxies", HOST),
+    "forwarding": (3, "--script-routing", "forward", "--trusted-proxies", HOST, "--create-buckets", "open"),
     "forgetful": (1, "--idempotency-seconds", 20, "--snapshot-entries", 20, "--keep-entries", 1),
     "rate-limited": (1, "--bucket-requests-per-second", 100),
 }

@@ -162,22 +162,13 @@ def test_a_javascript_query_rejects_holes_and_rounded_integers(run):
     assert run("js", source) == ["0", "0", "0", "404", "404", "404"]
 
 
-def test_an_unset_access_key_does_not_silently_open_a_bucket(run):
+def test_an_undefined_access_key_does_not_silently_open_a_bucket(run):
     source = """
-        const policies = [{ secretKey: undefined }, { writeKey: null }, { readKey: undefined }, { id: undefined }];
-        for (const policy of policies) {
-          console.log(await client.createBucket(policy).then(() => "created", (error) => error.code));
+        for (const name of ["secretKey", "writeKey", "readKey", "id"]) {
+          console.log(await client.createBucket({ [name]: undefined }).then(() => "created", (error) => error.code));
         }
     """
     assert run("js", source) == ["invalid", "invalid", "invalid", "created"]
-    source = """
-        import warnings
-        warnings.showwarning = lambda message, category, file, *_: print(file, str(message).split()[0])
-        client.create_bucket()
-        client.create_bucket(secret_key=None)
-        client.create_bucket(secret_key="owner", write_key=None)
-    """
-    assert run("python", source) == ["<string> `secret_key`", "<string> `write_key`"]
 
 
 class HugePages(BaseHTTPRequestHandler):

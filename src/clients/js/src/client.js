@@ -9,7 +9,7 @@ import { toFields } from "./params.js";
 /**
  * @typedef {object} Policy
  * @property {string} [id] Default: a random name.
- * @property {string} [secretKey]
+ * @property {string} [secretKey] Closes the bucket to anonymous callers.
  * @property {string} [writeKey]
  * @property {string} [readKey]
  * @property {string} [signingKey]
@@ -18,7 +18,8 @@ import { toFields } from "./params.js";
  * @property {number} [maxBytes]
  * @property {string} [email]
  * @property {boolean} [strict] Turns likely mistakes in scripts and requests into errors.
- * @property {boolean} [openWrites] Confirms that anyone may write to a strict bucket without a write key.
+ * @property {boolean} [openReads] Lets anyone read keys.
+ * @property {boolean} [openWrites] Lets anyone write keys, and read them unless `readKey` or `openReads: false` is set.
  */
 
 export class Client {
@@ -42,7 +43,8 @@ export class Client {
   /**
    * Returns the new bucket, which uses its secret key if it has one.
    * @param {Policy} [policy]
-   * @param {import("./bucket.js").WriteOptions & {key?: string}} [options]
+   * @param {import("./bucket.js").WriteOptions & {key?: string}} [options] `key` replaces the client's credential. If
+   *   other machines can reach the node, that must be the admin key.
    */
   async createBucket(policy = {}, options = {}) {
     checkOptions("policy", policy);

@@ -8,12 +8,13 @@ const ORDER = ["start", "end", "reverse", ...READ];
 const LIVE = ["headers", "idle", "transport", "latest", "deadline", "onState", "renewKey", "signal"];
 /** An unset environment variable must not open a bucket. */
 const ACCESS_KEYS = ["secretKey", "writeKey", "readKey"];
+const POLICY_FLAGS = ["strict", "openReads", "openWrites"];
 
 const OPTIONS = {
   Client: ["urls", "key", "headers", "fetch", "timeout", "deadline"],
   bucket: ["key"],
   createBucket: ["key", ...WRITE],
-  policy: ["id", ...ACCESS_KEYS, "signingKey", "defaultTtl", "maxKeys", "maxBytes", "email", "strict", "openWrites"],
+  policy: ["id", ...ACCESS_KEYS, "signingKey", "defaultTtl", "maxKeys", "maxBytes", "email", ...POLICY_FLAGS],
   request: ["method", "path", "query", "headers", "body", "key", ...WRITE],
   get: READ,
   set: ["ttl", "type", "ifVersion", "ifAbsent", "ifPresent", ...WRITE],
@@ -91,8 +92,11 @@ export function checkOptions(method, options) {
   if (fields.transport !== undefined && fields.transport !== "websocket" && fields.transport !== "sse") {
     throw invalid('`transport` is "websocket" or "sse"');
   }
-  const unset = ACCESS_KEYS.find((name) => name in fields && (fields[name] ?? null) === null);
-  if (unset) throw invalid(`\`${unset}\` is ${fields[unset]}: omit it to create a bucket without that protection`);
+  const unset = ACCESS_KEYS.find((name) => name in fields && (fields[name] ?? "") === "");
+  if (unset) {
+    const value = fields[unset] === "" ? "empty" : fields[unset];
+    throw invalid(`\`${unset}\` is ${value}: pass a key, or omit it for a bucket without that key`);
+  }
 }
 
 /**

@@ -2,7 +2,6 @@
 
 import re
 import sys
-import warnings
 from collections.abc import Callable, Iterable, Mapping
 from datetime import timedelta
 from typing import Any, Literal
@@ -47,7 +46,7 @@ from ._watch import WatchEvent, run_watch, with_timeout
 Consistency = Literal["linearizable", "stale"]
 # None is rejected. The type allows it because `Entry.version` does.
 Version = int | Literal[Sentinel.OMITTED] | None
-# None warns: it is what an unset environment variable gives.
+# None is rejected: it is what an unset environment variable gives.
 AccessKey = str | Literal[Sentinel.OMITTED] | None
 
 JSON = {"content-type": "application/json"}
@@ -94,9 +93,9 @@ def request(
 
 def create_bucket(scope: Scope, /, policy: Mapping[str, object], idempotency_key: str | None) -> Flow[str]:
     for name in ("secret_key", "write_key", "read_key"):
-        if policy.get(name, OMITTED) is None:
-            message = f"`{name}` is None, so the bucket is created without that protection: omit it if you mean that"
-            warnings.warn(message, RuntimeWarning, stacklevel=3)
+        # An unset environment variable must not open a bucket.
+        if (key := policy.get(name, OMITTED)) in (None, ""):
+            raise KvdbError("invalid", f"`{name}` is {key!r}: pass a key, or omit it for a bucket without that key")
     fields = {name: to_seconds(value) if isinstance(value, timedelta) else value for name, value in policy.items()}
     body = encode_json({name: value for name, value in fields.items() if value is not None and value is not OMITTED})
     sent = Request("POST", "/", None, headers=JSON, body=body, idempotency_key=idempotency_key)

@@ -451,7 +451,11 @@ class Client(Handle):
         idempotency_key: str | None = None,
         **policy: str | Ttl,
     ) -> Bucket:
-        """Returns the new bucket, which uses its secret key if it has one. `policy` has fields such as `write_key`."""
+        """Returns the new bucket, which uses its secret key if it has one. `policy` has fields such as `write_key`.
+
+        A secret key closes the bucket to anonymous callers, unless `open_reads` or `open_writes` is true. If other
+        machines can reach the node, the client's `key` must be the admin key.
+        """
         flow = _api.create_bucket(self._scope, {"id": id, "secret_key": secret_key, **policy}, idempotency_key)
         return self.bucket(complete(self._pool, flow), key=None if secret_key is OMITTED else secret_key)
 
