@@ -93,6 +93,7 @@ def seed(node, http):
     seed_workers(shop)
     seed_rooms(Bucket(node, http, "rooms"))
     Bucket(node, http, "sandbox")
+    Bucket(node, http, "shop-copy").call("PATCH", "", json={"disabled": True})
     Bucket(node, http, "billing", secret_key="another")
     return shop
 
@@ -128,6 +129,8 @@ def bucket_screens(page, go, console):
     button(page, "New token").click()
     yield "new-token", page.get_by_role("dialog")
     confirm(page, "Cancel")
+    go("/buckets/shop-copy/access")
+    yield "disabled", button(page, "Enable bucket")
 
 
 def data_screens(page, go, shop):

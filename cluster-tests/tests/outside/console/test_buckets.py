@@ -1,7 +1,12 @@
 """Buckets, their keys and tokens."""
 
-from harness import ADMIN_KEY, Bucket, Console, button, confirm, expect_toast, field, row
+import re
+
+import pytest
+from harness import ADMIN_KEY, Bucket, Console, button, confirm, expect_toast, field, row, start_cluster
 from playwright.sync_api import expect
+
+PRESETS = {"Private": set(), "Readable": {"read"}, "Open": {"read", "write"}}
 
 
 def bearer(key):
@@ -71,15 +76,103 @@ def test_deleting_a_bucket_confirms_its_name_although_it_is_not_strict(page, con
     assert bucket.request("GET", "?policy").status_code == 404
 
 
-def test_strict_mode_asks_about_open_writes(page, console, bucket):
-    bucket.call("PATCH", "", json={"write_key": ""})
+def rights_of_a_stranger(http, name):
+    responses = {"read": http.get(f"/{name}/missing"), "write": http.put(f"/{name}/a", content="1")}
+    return {right for right, response in responses.items() if response.status_code != 403}
+
+
+@pytest.fixture(scope="module")
+def guarded(session_stack, tmp_path_factory):
+    """A node that creates buckets only with the admin key."""
+    return start_cluster(session_stack, tmp_path_factory.mktemp("guarded"), "--create-buckets", "admin", nodes=1).leader
+
+
+@pytest.mark.parametrize("preset", PRESETS)
+def test_creation_asks_for_the_admin_key_if_it_is_needed(page, stack, guarded, preset):
+    page.goto(Console(stack, guarded.url).url)
+    button(page, "New bucket").click()
+    field(page, "Name").fill(preset)
+    page.get_by_role("radio", name=re.compile(f"^{preset}")).check()
+    expect(field(page, "Admin key")).to_be_hidden()
+    button(page, "Create bucket").click()
+    expect(page.get_by_role("alert")).to_contain_text("admin key")
+    field(page, "Admin key").fill("wrong")
+    with page.expect_response(lambda response: response.request.method == "POST") as refusal:
+        button(page, "Create bucket").click()
+    assert refusal.value.status in (401, 403)
+    expect(page.get_by_role("alert")).to_be_visible()
+    field(page, "Admin key").fill(ADMIN_KEY)
+    confirm(page, "Create bucket")
+    if preset != "Open":
+        confirm(page, "Close")
+    expect(page.get_by_text("No keys yet")).to_be_visible()
+    with guarded.client() as http:
+        assert rights_of_a_stranger(http, preset) == PRESETS[preset]
+
+
+def test_reads_and_writes_are_opened_and_closed_separately(page, console, bucket, http):
+    console.open(page, bucket.route("access"))
+    # The first round removes the bucket's keys, so the second starts with an access that is closed without one.
+    for action, rights, summary in 2 * [
+        ("Open writes", {"write"}, "write and delete keys, and run scripts"),
+        ("Open reads", {"read", "write"}, "read, write and delete keys, and run scripts"),
+        ("Close writes", {"read"}, "read keys and run scripts"),
+        ("Open writes", {"read", "write"}, "read, write and delete keys, and run scripts"),
+        ("Close reads", {"write"}, "write and delete keys, and run scripts"),
+        ("Close writes", set(), "only run scripts"),
+    ]:
+        button(page, action).click()
+        confirm(page, action.split()[0])
+        expect(page.get_by_text(f"Anonymous callers may {summary}.")).to_be_visible()
+        assert rights_of_a_stranger(http, bucket.name) == rights, action
+    assert http.get(f"/{bucket.name}/a", headers=bearer("read")).status_code == 401
+
+    button(page, "Set Read key").click()
+    key = field(page, "New key").input_value()
+    confirm(page, "Set")
+    button(page, "Open writes").click()
+    confirm(page, "Open")
+    assert http.get(f"/{bucket.name}/a", headers=bearer(key)).text == "1"
+
+
+def test_the_admin_key_closes_a_bucket_without_keys(page, stack, node, http):
+    http.post("/", data={"id": "keyless"}).raise_for_status()
+    Console(stack, node.url).open(page, "/buckets/keyless/access")
+    button(page, "Set Secret key").click()
+    key = field(page, "New key").input_value()
+    button(page.get_by_role("dialog"), "Set").click()
+    field(page, "Admin key").fill(ADMIN_KEY)
+    assert rights_of_a_stranger(http, "keyless") == {"read", "write"}
+    confirm(page, "Set")
+    expect(page.get_by_text("Anonymous callers may only run scripts.")).to_be_visible()
+    assert rights_of_a_stranger(http, "keyless") == set()
+    assert http.get("/keyless/a", headers=bearer(key)).text == "1"
+
+
+def test_a_disabled_bucket_is_enabled(page, console, bucket, http):
+    bucket.put_script("hello", 'kvdb.print("hello")')
+    bucket.call("PATCH", "", json={"disabled": True})
+    console.open(page, bucket.route())
+    expect(page.get_by_text("Disabled", exact=True)).to_be_visible()
+    page.get_by_role("link", name="Access").click()
+    button(page, "Enable bucket").click()
+    expect(page.get_by_role("dialog")).to_contain_text("anonymous ones may only run scripts")
+    expect(button(page, "Open reads")).to_have_count(0)
+    assert http.get(f"/{bucket.name}/scripts/hello").status_code == 403
+    confirm(page, "Enable")
+    expect(button(page, "Open reads")).to_be_visible()
+    expect(page.get_by_text("disabled")).to_have_count(0)
+    assert http.get(f"/{bucket.name}/scripts/hello").text == "hello"
+    assert rights_of_a_stranger(http, bucket.name) == set()
+
+
+def test_strict_mode_leaves_the_access_as_it_is(page, console, bucket, http):
+    bucket.call("PATCH", "", json={"write_key": "", "open_writes": True})
     console.open(page, bucket.route("access"))
     button(page, "Turn on strict mode").click()
-    button(page.get_by_role("dialog"), "Turn on").click()
-    assert "strict" not in bucket.call("GET", "?policy").json()
-    page.get_by_label("Let anyone write").check()
     confirm(page, "Turn on")
     assert bucket.call("GET", "?policy").json()["strict"]
+    assert rights_of_a_stranger(http, bucket.name) == {"write"}
     button(page, "Turn off strict mode").click()
     confirm(page, "Turn off")
     assert "strict" not in bucket.call("GET", "?policy").json()

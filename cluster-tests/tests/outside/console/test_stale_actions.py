@@ -121,7 +121,7 @@ def test_jobs_that_were_paused_for_another_reason_are_not_resumed(page, console,
 
 
 def test_a_setting_that_was_changed_meanwhile_is_not_replaced(page, console, bucket, http):
-    bucket.call("PATCH", "", json={"read_key": ""})
+    bucket.call("PATCH", "", json={"read_key": "", "open_reads": True})
     console.open(page, bucket.route("access"))
     button(page, "Set Read key").click()
     bucket.call("PATCH", "", json={"read_key": "theirs", "max_keys": 7})
@@ -132,6 +132,14 @@ def test_a_setting_that_was_changed_meanwhile_is_not_replaced(page, console, buc
     expect_refusal(page, "Save", CHANGED)
     assert bucket.call("GET", "?policy").json()["max_keys"] == 7
     assert http.get(f"/{bucket.name}/a", auth=("theirs", "")).status_code == 404
+
+
+def test_writes_are_not_opened_after_reads_were_opened_meanwhile(page, console, bucket, http):
+    console.open(page, bucket.route("access"))
+    button(page, "Open writes").click()
+    bucket.call("PATCH", "", json={"read_key": "", "open_reads": True})
+    expect_refusal(page, "Open", CHANGED)
+    assert http.put(f"/{bucket.name}/a", content="1").status_code == 403
 
 
 def count_writes(page):

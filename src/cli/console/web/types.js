@@ -7,7 +7,8 @@
  *   failed_jobs?: number, state?: string}} BucketSize
  * @typedef {BucketSize & {default_ttl: number, max_keys: number, max_bytes: number, email: string | null,
  *   has_secret_key: boolean, has_write_key: boolean, has_read_key: boolean, signing_keys: number,
- *   strict?: boolean}} Policy
+ *   strict?: boolean, disabled?: boolean}} Policy `has_write_key` and `has_read_key` say that the access is closed to
+ *   anonymous callers, with or without a key.
  * @typedef {{id: string, prefix: string, permissions: string[], expires_at: number}} TokenInfo
  *
  * @typedef {{key?: string, key_base64?: string, prefix?: string, prefix_base64?: string, size?: number,

@@ -20,7 +20,7 @@ import { action, button, field, form, input, submit } from "../ui/controls.js";
 import { ask } from "../ui/dialog.js";
 import { clearErrors, empty, load, toast } from "../ui/feedback.js";
 import { icon } from "../ui/icons.js";
-import { card } from "../ui/layout.js";
+import { badge, card } from "../ui/layout.js";
 import { usageSection } from "../usage/page.js";
 import { accessSection } from "./policy.js";
 
@@ -132,7 +132,8 @@ function usage(bucket, signal) {
   /** @param {AbortSignal} round */
   async function refresh(round) {
     const policy = bucket.may("policy") && (await bucket.policy(round));
-    fill(element, policy ? `${count(policy.keys, "key")} · ${size(policy.bytes)}` : "Limited access");
+    const figures = policy ? `${count(policy.keys, "key")} · ${size(policy.bytes)}` : "Limited access";
+    fill(element, figures, policy && policy.disabled && [" ", badge("Disabled", "warning")]);
   }
   repeat(USAGE_MS, signal, refresh, () => fill(element));
   return element;

@@ -11,17 +11,24 @@ import { ask, shownOnce } from "../ui/dialog.js";
 import { load, notice, toast } from "../ui/feedback.js";
 import { badge, card, facts, table } from "../ui/layout.js";
 import { showText } from "../ui/text.js";
+import { adminKeyPrompt } from "./admin-key.js";
 import { tokensCard } from "./tokens.js";
 
 /** @import { Bucket } from "../api.js" */
 /** @import { Policy } from "../types.js" */
 /** @typedef {keyof typeof KEY_NAMES} KeyField */
+/** @typedef {{noun: string, flag: string, right: string}} Access */
 
 export const KEY_NAMES = {
   secret_key: "Secret key",
   write_key: "Write key",
   read_key: "Read key",
   signing_key: "Signing key",
+};
+/** What can be opened to anonymous callers, by the key that grants it. @type {Partial<Record<KeyField, Access>>} */
+const ACCESS = {
+  write_key: { noun: "writes", flag: "open_writes", right: "write and delete keys" },
+  read_key: { noun: "reads", flag: "open_reads", right: "read keys" },
 };
 export const STRICT_EFFECT = "Likely mistakes in scripts and requests are errors.";
 
@@ -31,6 +38,7 @@ export function accessSection(bucket, signal) {
     const policy = await bucket.policy(signal);
     const remove = button("Delete bucket", () => deleteBucket(bucket), { kind: "danger", symbol: "trash" });
     return [
+      policy.disabled && disabledNotice(bucket, policy),
       keysCard(bucket, policy),
       strictCard(bucket, policy),
       tokensCard(bucket, policy, signal),
@@ -58,33 +66,59 @@ function anonymousRights({ has_secret_key: secret, has_write_key: write, has_rea
 }
 
 /** @param {Bucket} bucket @param {Policy} policy */
+function disabledNotice(bucket, policy) {
+  const body = h("p", {}, `It then serves all its callers, and anonymous ones may ${anonymousRights(policy)}.`);
+  async function enable() {
+    const run = () => changePolicy(bucket, policy, ["has_write_key", "has_read_key"], { disabled: false });
+    if (await ask({ title: `Enable ${bucket.name}?`, body, verb: "Enable", danger: true, run })) rebuild();
+  }
+  const message = "This bucket is disabled, as a restored copy is at first. It serves only its owner.";
+  return notice("warning", message, button("Enable", enable, { name: "Enable bucket" }));
+}
+
+/** @param {Bucket} bucket @param {Policy} policy */
 function keysCard(bucket, policy) {
   /** @type {[KeyField, boolean, string, string][]} */
   const meanings = [
-    ["secret_key", policy.has_secret_key, "Its holder may do everything.", "The policy can never be changed."],
-    ["write_key", policy.has_write_key, "Its holder may write and delete keys.", "Anyone may write and delete keys."],
-    ["read_key", policy.has_read_key, "Its holder may read keys.", "Anyone may read keys."],
+    ["secret_key", policy.has_secret_key, "Its holder may do everything.", "Only the admin key can set one."],
+    ["write_key", policy.has_write_key, "Writing needs a key or a token.", "Anyone may write and delete keys."],
+    ["read_key", policy.has_read_key, "Reading needs a key or a token.", "Anyone may read keys."],
     ["signing_key", policy.signing_keys > 0, "The owner may create tokens.", "There can be no tokens."],
   ];
   const rows = meanings.map(([key, isSet, ifSet, ifUnset]) => ({ key, isSet, meaning: isSet ? ifSet : ifUnset }));
   const list = table(
     {
       Key: ({ key }) => KEY_NAMES[key],
-      State: ({ isSet }) => (isSet ? badge("Set", "good") : badge("Not set", "warning")),
-      Meaning: ({ meaning }) => meaning,
-      Actions: ({ key, isSet }) => {
-        const verb = isSet ? "Replace" : "Set";
-        const name = `${verb} ${KEY_NAMES[key]}`;
-        return policy.has_secret_key && button(verb, () => setKey(bucket, policy, key, isSet), { name });
+      State: ({ key, isSet }) => {
+        const [ifSet, ifUnset] = ACCESS[key] ? ["Closed", "Open"] : ["Set", "Not set"];
+        return isSet ? badge(ifSet, "good") : badge(ifUnset, "warning");
       },
+      Meaning: ({ meaning }) => meaning,
+      Actions: ({ key, isSet }) => keyActions(bucket, policy, key, isSet),
     },
     rows,
   );
-  const summary = notice(
-    policy.has_write_key ? "info" : "warning",
-    `Anonymous callers may ${anonymousRights(policy)}.`,
-  );
+  const callers = policy.disabled ? "Once it is enabled, anonymous callers" : "Anonymous callers";
+  const summary = notice(policy.has_write_key ? "info" : "warning", `${callers} may ${anonymousRights(policy)}.`);
   return card("Policy", null, h("div", "pad", summary), list.element);
+}
+
+/** @param {Bucket} bucket @param {Policy} policy @param {KeyField} key @param {boolean} isSet */
+function keyActions(bucket, policy, key, isSet) {
+  // A policy does not tell whether a closed access has a key.
+  const verb = isSet && !ACCESS[key] ? "Replace" : "Set";
+  const name = `${verb} ${KEY_NAMES[key]}`;
+  if (!policy.has_secret_key) return key === "secret_key" && button(verb, () => setFirstSecretKey(bucket), { name });
+  // A disabled bucket can have no read key, and nothing can be opened in it.
+  if (policy.disabled && key === "read_key") return null;
+  const access = !(policy.disabled && isSet) && ACCESS[key];
+  const toggle = isSet ? "Open" : "Close";
+  return h(
+    "div",
+    "row",
+    button(verb, () => setKey(bucket, policy, key, isSet, verb), { name }),
+    access && button(toggle, () => setOpen(bucket, policy, key, isSet), { name: `${toggle} ${access.noun}` }),
+  );
 }
 
 /**
@@ -99,25 +133,55 @@ async function changePolicy(bucket, seen, premises, change) {
   await bucket.call({ method: "PATCH", path: `/${bucket.name}`, json: change });
 }
 
-/** @param {Bucket} bucket @param {Policy} policy @param {KeyField} name @param {boolean} isSet */
-async function setKey(bucket, policy, name, isSet) {
+function newKey() {
   const key = input({ value: randomKey(), required: true, class: "mono", pattern: "[!-~]+" });
+  return { key, element: shownOnce(field("New key", key, "Copy it now. It cannot be shown again.")) };
+}
+
+/** @param {Bucket} bucket */
+async function setFirstSecretKey(bucket) {
+  const { key, element } = newKey();
+  const admin = adminKeyPrompt();
+  const body = [h("p", {}, "Anonymous callers can then only run scripts."), element, admin.element];
+  async function run() {
+    // The admin key would also replace a secret key that was set meanwhile.
+    requireUnchanged("policy", false, (await bucket.policy()).has_secret_key);
+    await admin.call({ method: "PATCH", path: `/${bucket.name}`, json: { secret_key: key.value } });
+    keys.remember(bucket.name, key.value);
+  }
+  if (await ask({ title: "Set the secret key", body, verb: "Set", danger: true, run })) rebuild();
+}
+
+/** @param {Bucket} bucket @param {Policy} policy @param {KeyField} key @param {boolean} open */
+async function setOpen(bucket, policy, key, open) {
+  const { noun, flag, right } = /** @type {Access} */ (ACCESS[key]);
+  const effect = open
+    ? `Anyone can then ${right}. The ${KEY_NAMES[key].toLowerCase()}, if there is one, is removed.`
+    : `Anonymous callers can no longer ${right}.`;
+  // `open_writes` alone would open reads too.
+  const keptClosed = open && policy.has_read_key && { open_reads: false };
+  const change = { ...keptClosed, [flag]: open, ...(open && { [key]: null }) };
+  const run = () => changePolicy(bucket, policy, ["has_write_key", "has_read_key"], change);
+  const verb = open ? "Open" : "Close";
+  if (await ask({ title: `${verb} ${noun}?`, body: h("p", {}, effect), verb, danger: true, run })) rebuild();
+}
+
+/** @param {Bucket} bucket @param {Policy} policy @param {KeyField} name @param {boolean} isSet @param {string} verb */
+async function setKey(bucket, policy, name, isSet, verb) {
+  const { key, element } = newKey();
   const keep = checkbox("Keep the tokens of the current key valid");
   const signs = name === "signing_key";
-  const effect = signs
+  const access = ACCESS[name];
+  const replaced = signs
     ? "Existing tokens stop working, unless you keep them."
-    : "The current key stops working at once.";
-  const body = [
-    isSet && h("p", {}, effect),
-    shownOnce(field("New key", key, "Copy it now. It cannot be shown again.")),
-    isSet && signs && keep.element,
-  ];
+    : `The current key${access ? ", if there is one," : ""} stops working at once.`;
+  const effect = isSet ? replaced : access && `Anonymous callers can no longer ${access.right}.`;
+  const body = [effect && h("p", {}, effect), element, isSet && signs && keep.element];
   async function run() {
     const change = { [name]: key.value, keep_signing_key: keep.box.checked || undefined };
     await changePolicy(bucket, policy, [signs ? "signing_keys" : `has_${name}`], change);
     if (name === "secret_key") keys.remember(bucket.name, key.value);
   }
-  const verb = isSet ? "Replace" : "Set";
   if (!(await ask({ title: `${verb} the ${KEY_NAMES[name].toLowerCase()}`, body, verb, danger: isSet, run }))) return;
   toast("Key changed");
   rebuild();
@@ -134,15 +198,11 @@ function strictCard(bucket, policy) {
 /** @param {Bucket} bucket @param {Policy} policy @param {string} verb */
 async function toggleStrict(bucket, policy, verb) {
   const strict = !policy.strict;
-  const open = checkbox("Let anyone write and delete keys, as there is no write key");
-  open.box.required = true;
   const effect = strict
     ? "Calls that work today may fail. Look for warnings in the log first."
     : "Scripts that rely on it continue after a failed write, and commit the rest.";
-  const body = [h("p", {}, effect), strict && !policy.has_write_key && open.element];
-  const run = () =>
-    changePolicy(bucket, policy, ["has_write_key"], { strict, open_writes: open.box.checked || undefined });
-  if (await ask({ title: `${verb} strict mode?`, body, verb, danger: true, run })) rebuild();
+  const run = () => changePolicy(bucket, policy, [], { strict });
+  if (await ask({ title: `${verb} strict mode?`, body: h("p", {}, effect), verb, danger: true, run })) rebuild();
 }
 
 /** @param {Bucket} bucket @param {Policy} policy */
