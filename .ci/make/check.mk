@@ -21,7 +21,7 @@ check-full: ## Run CI and the nightly checks: the whole outside suites, more cam
 .PHONY: release-check
 release-check: ## Run every check, with fresh seeds or SEED=n; three to four hours, as root
 	@seed=$(FRESH_SEED); KVDB_NO_SKIPS=1 .ci/steps.sh release-check advisories "check-full SEED=$$seed" \
-		 test-full bench-check \
+		test-full bench-check \
 		"fuzz SEED=$$seed" "operations SEED=$$seed SEEDS=40" \
 		"jepsen FAILPOINTS=1 MINUTES=5 SEED=$$seed" "jepsen PROGRESS=1 SEED=$$seed" "mutants SEED=$$seed" \
 		"mutation SINCE=$$(cat cluster-tests/tests/released/$(LATEST_RELEASE)/commit)" package-test test-shipped
@@ -117,7 +117,7 @@ smoke: $(RUN_BUILD) ## Start three nodes, check the examples and a failover, and
 	@KVDB_BIN=$(RUN_BIN) $(CLUSTER) smoke
 
 .PHONY: package-test
-package-test: setup-package setup-deploy ## Test the packages, the image and the manifests of deploy/; as root. K=kubernetes  selects
+package-test: setup-package setup-deploy ## Test the packages, the image and the manifests of deploy/; as root. K=kubernetes selects
 	@# Packages run on a bare system, so both binaries need the static RocksDB.
 	@$(MAKE) --no-print-directory setup-released ROCKSDB=source KVDB_RELEASES=$(KVDB_RELEASES)/static
 	@KVDB_RELEASED=$(KVDB_RELEASES)/static/kvdb-$(LATEST_RELEASE) deploy/test/run.sh $(KVDB_BIN) $(if $(K),-k $(K))

@@ -91,7 +91,7 @@ build-mutants: build
 	@cargo build $(WORKSPACE) --bin kvdb # restores the binary without bugs
 
 .PHONY: mutants mutants-campaign mutants-operations
-mutants: build-mutants setup-lab  ## Check that the campaigns catch planted bugs; BY=campaign|operations, and with the first MUTANTS=a,b
+mutants: build-mutants setup-lab ## Check that the campaigns catch planted bugs; BY=campaign|operations, and with the first MUTANTS=a,b
 	@.ci/steps.sh mutants $(addprefix mutants-,$(or $(BY),campaign operations))
 
 # In three parts at once, because a campaign mostly waits. Named mutants run one after the other.

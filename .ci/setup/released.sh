@@ -17,7 +17,7 @@ tables() { awk -v wanted="$1" '/^\[/ { is_profile = /^\[profile\./ } is_profile 
 
 # usage: build VERSION PROFILE FILE MINUTES
 build() (
-    version=$1 profile=$2 file=$3 minutes=$4 
+    version=$1 profile=$2 file=$3 minutes=$4
     [ -f "$folders/$version/commit" ] || die "there is no release $version in $folders"
     commit=$(<"$folders/$version/commit")
     # A binary that exists need not wait for the build of another.
@@ -46,7 +46,7 @@ build() (
     # This is the release's own script.
     [ "$profile" != release ] || flags=$(.ci/setup/profile.sh)
     [ -z "${flags:-}" ] || export RUSTFLAGS=$flags
-    cargo build --locked --workspace --bin kvdb --profile "$profile" 
+    cargo build --locked --workspace --bin kvdb --profile "$profile"
     cp "target/$profile/kvdb" "$file.tmp"
     mv "$file.tmp" "$file"
     rm -rf "$work"

@@ -151,6 +151,10 @@ impl Cluster {
             flag("--cluster-secret", secret.to_owned());
             flag("--join", join.join(","));
         }
+        let has = |name: &str| self.flags.iter().any(|flag| flag.starts_with(name));
+        if (!host.starts_with("127.") || has("--trusted-proxies")) && !has("--create-buckets") {
+            flag("--create-buckets", "open".to_owned());
+        }
         args.extend(self.flags.iter().map(|flag| flag.replace("{node}", &place.id.to_string())));
         let log = self.dir.join(format!("node-{}.log", place.id));
         self.nodes.push(Node {

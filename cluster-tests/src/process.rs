@@ -35,12 +35,6 @@ pub fn binary() -> PathBuf {
     })
 }
 
-/// The binary of the released version: `KVDB_RELEASED`, if `make setup-released` has built it.
-pub fn released_binary() -> Option<PathBuf> {
-    let path = PathBuf::from(std::env::var_os("KVDB_RELEASED")?);
-    path.is_file().then_some(path)
-}
-
 /// Returns true if the binary under test was built with the feature `mutants`.
 pub fn has_failpoints() -> bool {
     static HAS: std::sync::OnceLock<bool> = std::sync::OnceLock::new();

@@ -68,9 +68,15 @@ pub fn tool(path: &str) -> Option<PathBuf> {
     found
 }
 
+/// The binary of the released version: `KVDB_RELEASED`, if `make setup-released` has built it.
+pub fn released_binary() -> Option<PathBuf> {
+    let path = PathBuf::from(env::var_os("KVDB_RELEASED")?);
+    path.is_file().then_some(path)
+}
+
 /// Returns the binary of the latest release; otherwise skips the test.
 pub fn release() -> Option<PathBuf> {
-    let found = crate::process::released_binary();
+    let found = released_binary();
     if found.is_none() {
         skip("the latest release is not built (make setup-released)");
     }

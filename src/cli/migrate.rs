@@ -203,8 +203,12 @@ type Trial = std::result::Result<Vec<Write>, String>;
 
 async fn dry_run(client: &Client, bucket: &str, script: &str, keys: ListOptions) -> Result<()> {
     let source = String::from_utf8_lossy(&client.script_source(bucket, script).await?).into_owned();
-    let request =
-        DryRunRequest { source, name: Some(script.to_owned()), ..DryRunRequest::default() };
+    let request = DryRunRequest {
+        source,
+        name: Some(script.to_owned()),
+        migration: true,
+        ..DryRunRequest::default()
+    };
     let mut options = ListOptions { limit: Some(1000), format: ListFormat::JsonLines, ..keys };
     let (progress, mut tried, mut changing, mut failing) = (ProgressLine::new(), 0, 0, 0);
     let (prefix, mut expiries) = (options.prefix.clone(), 0);
@@ -240,9 +244,7 @@ async fn dry_run(client: &Client, bucket: &str, script: &str, keys: ListOptions)
     }
     drop(progress);
     if expiries > 0 {
-        note(&format!(
-            "warning: writes that would change a key's expiry: {expiries}. To keep it, write with `keep_ttl = true`"
-        ));
+        note(&format!("writes that would change a key's expiry: {expiries}"));
     }
     if tried == 0 {
         note(&format!(

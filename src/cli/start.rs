@@ -17,6 +17,8 @@ use kvdb_http::start::{Server, runtime};
 use kvdb_node::config::{Config, LogFormat, Options, OwnId};
 use kvdb_node::node::{Environment, Force, Node};
 use kvdb_replica::storage::{inaccessible_file, with_real_paths};
+use rustix::fs::Mode;
+use rustix::process::umask;
 use tokio::runtime::Handle;
 use tokio::signal::unix::{Signal, SignalKind};
 use tracing_subscriber::EnvFilter;
@@ -43,7 +45,7 @@ pub(super) fn run(start: Start) -> Result<ExitCode, CliError> {
         Some(path) => read(path)?,
         None => Options::default(),
     };
-    let cautions = start.options.clone().over(file.clone()).cautions();
+
     let config = Config::settle(start.options, file)
         .map_err(|error| CliError::Usage(format!("the configuration is wrong:\n{error}")))?;
     if start.print_config {
@@ -55,9 +57,11 @@ pub(super) fn run(start: Start) -> Result<ExitCode, CliError> {
     let set_filter = start_logging(&config, Arc::clone(&log));
     crash::log_fatal_signals(config.log_format);
     mutant::announce();
-    for caution in cautions {
+    if let Some(caution) = config.caution() {
         tracing::warn!("{caution}");
     }
+    // The data directory may be a volume whose own mode this process cannot change.
+    umask(umask(Mode::RWXO) | Mode::RWXO);
     let edge = runtime("edge", None)?;
     let raft = runtime("raft", Some(RAFT_THREADS))?;
     let force = start.force_new_cluster.then_some(Force { ignores_backup: start.ignore_backup });

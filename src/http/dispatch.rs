@@ -7,7 +7,7 @@ use kvdb_core::api::parameters::{IF_MATCH, WATCH};
 use kvdb_core::api::paths;
 use kvdb_core::error::{Error, Failure, Result};
 use kvdb_core::mutant::{self, Mutant};
-use kvdb_node::config::CreateBuckets;
+
 use kvdb_node::group::Leader;
 
 use super::endpoints::model::{Endpoint, Needs, Runs};
@@ -37,13 +37,11 @@ pub(super) async fn dispatch(
     check_head(server, head, endpoint)?;
     if endpoint.body.is_empty() && endpoint.may_write() && endpoint.others != Others::Passed {
         let in_body = endpoint.check_unused_body(head, &body.read().boxed().await?)?;
-        server.check_ignored(head, &in_body)?;
+
         ignored
             .add_misplaced(in_body, |name| endpoint.all_parameters().any(|own| own.name == name));
     }
-    if endpoint.may_write() {
-        server.check_ignored(head, &ignored)?;
-    }
+
     if server.node.group().is_cut_off()
         && endpoint.selected_by.iter().any(|own| own.name == WATCH.name)
     {
@@ -160,9 +158,7 @@ async fn run_here(
     body: &mut RequestBody,
     endpoint: &Endpoint,
 ) -> Outcome {
-    let is_restricted =
-        endpoint.needs == Needs::Creator && server.create_buckets == CreateBuckets::Admin;
-    if endpoint.needs == Needs::Admin || is_restricted {
+    if endpoint.needs == Needs::Admin {
         server.check_admin(head).boxed().await?;
     }
     (endpoint.handler)(server, head, body).await

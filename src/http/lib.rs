@@ -216,6 +216,7 @@ async fn serve_api(
         response = etag::unless_known(head, response);
     }
     response::add_common_headers(response.headers_mut());
+    response::sandbox::isolate_page(response.headers_mut());
     rate.inspect(|rate| rate.add_headers(response.headers_mut()));
     if let Some((action, caller)) = audited {
         audit::record(server, head, (action, caller), &response);

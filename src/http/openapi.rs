@@ -154,7 +154,7 @@ fn operation(endpoint: &Endpoint) -> Value {
     let (needs, security) = match endpoint.needs {
         Needs::Nothing => ("nothing", json!([])),
         Needs::Admin => ("the admin key", json!([{ "bearer": [] }, { "basic": [] }])),
-        Needs::Creator => ("the admin key, under `--create-buckets admin`", any),
+        Needs::Creator => ("the admin key, unless `--create-buckets` spares the caller", any),
         Needs::OwnerOrAdmin if endpoint.id == "changePolicy" => {
             ("the secret key; the admin key can only replace `secret_key`", any)
         }

@@ -5,6 +5,7 @@ mod apps;
 mod cache;
 mod cold_rows;
 mod coordination;
+mod defaults;
 mod fuzz;
 mod moves;
 mod parameters;
@@ -76,6 +77,7 @@ impl HttpLayer {
             peer_listen: free(options.peer_listen.clone()),
             election_ms: Some(100),
             heartbeat_ms: Some(20),
+            create_buckets: options.create_buckets.or(Some(CreateBuckets::Open)),
             ..options
         };
         let config = Config::settle(options, Options::default()).unwrap();
@@ -142,7 +144,7 @@ async fn a_key_is_written_read_and_deleted() {
     assert_eq!(edge.request("GET /b/a/b:c").await.brief(), "404 no such key: a/b:c\n");
 
     let form = [("content-type", "application/x-www-form-urlencoded")];
-    let set = edge.send("PUT /b/a/b:c?cache=1", &form, "x=1&y").await;
+    let set = edge.send("PUT /b/a/b:c?cb=1", &form, "x=1&y").await;
     assert_eq!((set.brief().as_str(), set.header("x-kvdb-applied")), ("200 ", "yes"));
     let tag = set.header("etag").to_owned();
     assert_eq!(tag, format!("\"{}\"", set.header("x-kvdb-revision")));
@@ -222,7 +224,8 @@ async fn keys_of_a_bucket_permit_different_things() {
     let made = edge.request("POST /").await;
     assert_eq!((made.status, made.body.len()), (201, 22));
     assert_eq!(made.header("x-kvdb-applied"), "yes");
-    let chosen = edge.send("POST /", &[FORM, JSON], "id=b&secret_key=s&write_key=w").await;
+    let chosen =
+        edge.send("POST /", &[FORM, JSON], "id=b&secret_key=s&write_key=w&open_reads=true").await;
     assert_eq!(chosen.brief(), r#"201 {"id":"b"}"#);
     assert_eq!(edge.send("POST /", &[FORM], "id=b").await.status, 409);
     assert_eq!(edge.send("POST /", &[FORM], "id=metrics").await.status, 400);
@@ -252,7 +255,8 @@ async fn creating_buckets_can_be_limited_to_the_admin() {
     let edge = HttpLayer::start(options).await;
     assert_eq!(edge.send("POST /", &[FORM], "id=b").await.status, 403);
     for (header, status) in [("Bearer B", 401), ("Bearer A", 201)] {
-        let made = edge.send("POST /", &[FORM, ("authorization", header)], "id=b").await;
+        let made =
+            edge.send("POST /", &[FORM, ("authorization", header)], "id=b&secret_key=s").await;
         assert_eq!(made.status, status, "{header}");
     }
     assert_eq!(edge.request("POST /-/cluster/snapshot").await.status, 403);
@@ -466,7 +470,7 @@ async fn rate_limits_refuse_requests_and_are_in_headers() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_ticket_is_valid_once_and_for_one_request() {
     let edge = HttpLayer::start(Options::default()).await;
-    edge.bucket("id=b&write_key=w").await;
+    edge.bucket("id=b&write_key=w&open_reads=true").await;
     let (name, key) = bearer("w");
     let source = "kvdb.print(kvdb.set('k', 'v') or 'stored')";
     edge.send("PUT /b/scripts/s", &[(name, &key)], source).await;
@@ -519,10 +523,10 @@ async fn a_repeated_deletion_does_not_delete_a_new_bucket_of_that_name() {
     let edge = HttpLayer::start(Options::default()).await;
     let delete = [("idempotency-key", "d"), ("authorization", "Bearer s")];
     edge.bucket("id=b&secret_key=s").await;
-    let first = edge.send("DELETE /b/", &delete, "").await;
+    let first = edge.send("DELETE /b/?confirm=b", &delete, "").await;
     assert_eq!(first.status, 200);
     for life in 0..2 {
-        let again = edge.send("DELETE /b/", &delete, "").await;
+        let again = edge.send("DELETE /b/?confirm=b", &delete, "").await;
         assert_eq!(again.header("idempotency-replayed"), "true", "{life}");
         assert_eq!(again.header("x-kvdb-revision"), first.header("x-kvdb-revision"));
         if life == 0 {
@@ -530,11 +534,14 @@ async fn a_repeated_deletion_does_not_delete_a_new_bucket_of_that_name() {
             edge.send("PUT /b/k", &delete[1..], "precious").await;
         }
     }
-    assert_eq!(edge.request("GET /b/k").await.body, "precious");
+    assert_eq!(edge.request("GET /b/k?key=s").await.body, "precious");
     let other = [("idempotency-key", "d"), ("authorization", "Bearer t")];
-    assert_eq!(edge.send("DELETE /b/", &other, "").await.status, 401);
+    assert_eq!(edge.send("DELETE /b/?confirm=b", &other, "").await.status, 401);
     let anew = [("idempotency-key", "e"), delete[1]];
-    assert_eq!(edge.send("DELETE /b/", &anew, "").await.header("idempotency-replayed"), "");
+    assert_eq!(
+        edge.send("DELETE /b/?confirm=b", &anew, "").await.header("idempotency-replayed"),
+        ""
+    );
     assert_eq!(edge.request("GET /b/k").await.status, 404);
 }
 

@@ -9,8 +9,9 @@ use std::process::{Command, ExitCode};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Parser, Subcommand};
-use cluster_tests::process::{binary, released_binary};
+use cluster_tests::process::binary;
 use cluster_tests::scenario::Scenario;
+use cluster_tests::tools::released_binary;
 
 use crate::databases::postgres;
 use crate::machine::{self, Machine};

@@ -8,7 +8,7 @@
 use std::time::{Duration, Instant};
 
 use cluster_tests::launch::Launch;
-use cluster_tests::process::released_binary;
+use cluster_tests::tools::released_binary;
 use kvdb::bench::{Plan, Report};
 use tokio::runtime::Runtime;
 

@@ -82,7 +82,7 @@ impl Jobs {
             Some(if request.repeats == 0 && request.body.ends_with("00") { 503 } else { 200 })
         };
         let receiver = Receiver::start(receiver_address(isolation), rule).await;
-        cluster.create_bucket(node, JOBS, "secret_key=s").await;
+        cluster.create_bucket(node, JOBS, "secret_key=s&open_writes=true").await;
         let config =
             json!({"main": "api", "endpoints": {"hook": {"url": receiver.url, "timeout": 2}}});
         let scripts = json!({"api": {"source": API}, "timer": {"source": TIMER}, "ordered": {"source": ORDERED}});

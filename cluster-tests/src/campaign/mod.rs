@@ -89,7 +89,7 @@ impl Knobs {
             return Ok(Vec::new());
         }
         let missing = "there is no released binary (make setup-released)";
-        Ok(vec![process::released_binary().ok_or(missing)?, process::binary()])
+        Ok(vec![crate::tools::released_binary().ok_or(missing)?, process::binary()])
     }
 }
 

@@ -40,7 +40,7 @@ assert(sum == tonumber(kvdb.get('total') or 0), `the copy has {sum}, and the tot
 if kvdb.var.final and #keys ~= #copies then kvdb.respond(202, `{#keys} keys, and {#copies} copies`) end";
 
 pub(super) async fn start(cluster: &Cluster, node: u64, seed: u64) -> Result<Audited, String> {
-    cluster.create_bucket(node, TRIGGERS, "secret_key=s").await;
+    cluster.create_bucket(node, TRIGGERS, "secret_key=s&open_writes=true").await;
     let config = json!({"triggers": {"feed": {"prefix": "k:", "script": "feed"}}});
     let app = json!({"config": config, "scripts": {"feed": {"source": FEED}}, "files": {}});
     succeed(

@@ -27,7 +27,7 @@ async fn call(cluster: &Cluster, method: &str, path: &str, body: &Value) -> Repl
 
 /// Creates a bucket with a queue of jobs that are due in a day. Returns their list.
 pub(super) async fn create(cluster: &Cluster) -> String {
-    cluster.create_bucket(1, "pending", &format!("secret_key={SECRET_KEY}")).await;
+    cluster.create_bucket(1, "pending", &format!("secret_key={SECRET_KEY}&open_writes=true")).await;
     let app = json!({"scripts": {"count": {"source": "kvdb.incr(kvdb.job.id)"}}, "files": {}});
     call(cluster, "PUT", &format!("{PATH}/app"), &app).await;
     for id in ["c", "a", "b"] {

@@ -80,7 +80,9 @@ impl World {
         let mut cluster = Cluster::launch(&launch, dir.join("cluster"));
         cluster.ready().await;
         inspector.ready().await;
-        cluster.create_bucket(1, BUCKET, &format!("secret_key={SECRET_KEY}")).await;
+        cluster
+            .create_bucket(1, BUCKET, &format!("secret_key={SECRET_KEY}&open_writes=true"))
+            .await;
         cluster.create_bucket(1, "probe", "").await;
         let pending_jobs = super::jobs::create(&cluster).await;
         wait::until("the first backup", TIMEOUT, async || {

@@ -19,7 +19,7 @@ const ATTEMPT: Duration = Duration::from_secs(5);
 pub async fn setup(cluster: &Cluster, workload: &str, node: u64) -> Result<(), String> {
     let at = |path: &str| cluster.at(node, path);
     let keys = if workload == app::BUCKET {
-        format!("&secret_key={}", app::SECRET_KEY)
+        format!("&secret_key={}&open_writes=true", app::SECRET_KEY)
     } else {
         String::new()
     };

@@ -323,7 +323,7 @@ async fn a_revision_comes_back_exactly() {
     assert!(unnamed.stderr.contains("--revision BUCKET@7"), "{}", unnamed.stderr);
 
     scenario.phase("a bucket that was deleted and created again");
-    cluster.http.call("DELETE", cluster.at(1, "/shop/")).expect(200).await;
+    cluster.http.call("DELETE", cluster.at(1, "/shop/?confirm=shop")).expect(200).await;
     cluster.create_bucket(1, "shop", "").await;
     let anew = set(&cluster, "shop", 7).await;
     backup("");
@@ -354,7 +354,7 @@ async fn revisions_come_back_around_a_base_between_two_raised_buckets_of_a_name(
     let raise = cluster.at(1, "/-/buckets/shop/revision?above=1000000");
     cluster.http.call("POST", raise).expect(200).await;
     let raised = set(&cluster, "shop", 8).await;
-    cluster.http.call("DELETE", cluster.at(1, "/shop/")).expect(200).await;
+    cluster.http.call("DELETE", cluster.at(1, "/shop/?confirm=shop")).expect(200).await;
     backup("");
     backup(" --full");
     cluster.create_bucket(1, "other", "").await;

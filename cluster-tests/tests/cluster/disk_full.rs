@@ -478,7 +478,12 @@ async fn writes_come_back_after_a_compaction_ran_out_of_space_ci() {
     export.read_exact(&mut status).await.unwrap();
     assert_eq!(&status, b"HTTP/1.0 200");
 
-    cluster.http.call("DELETE", cluster.at(1, "/large/")).bearer(ADMIN_KEY).expect(200).await;
+    cluster
+        .http
+        .call("DELETE", cluster.at(1, "/large/?confirm=large"))
+        .bearer(ADMIN_KEY)
+        .expect(200)
+        .await;
     let log = disks[&1].path().join("data/state/db-1/LOG");
     wait::until("RocksDB to reject a compaction", PATIENCE, async || {
         let log = std::fs::read_to_string(&log).map_err(|error| error.to_string())?;

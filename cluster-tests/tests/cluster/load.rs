@@ -183,7 +183,7 @@ async fn unusual_files_are_loaded_as_they_are_or_rejected() {
             &[("key", "abc"), ("region", "eu")],
         ),
         (
-            "a.json --format etcd",
+            "a.json --format etcd --ttl 0",
             r#"{"kvs":[{"key":"YQ==","value":"eA==","lease":"7"}]}"#,
             &[("a", "x")],
         ),
@@ -201,6 +201,11 @@ async fn unusual_files_are_loaded_as_they_are_or_rejected() {
     for (arguments, content, why) in [
         ("a.csv --encoding shift_jis", &b"key,value\na,1\nb,\x82\n"[..], "line 3"),
         ("a.csv", &cut[..cut.len() - 1], "line 2"),
+        (
+            "a.json --format etcd",
+            br#"{"kvs":[{"key":"YQ==","value":"eA==","lease":"7"}]}"#,
+            "pass --ttl",
+        ),
         ("a.csv --key-field id", b"Sorted by,ID\nname,id\nKim,1\n", "either could be the header"),
         ("a.csv --key-field Schlüssel", b"Schl\xfcssel,a\n1,2\n", "--encoding"),
         ("a.txt", br#"{"value":"x","key":"a"}"#, "--format jsonl"),

@@ -99,6 +99,7 @@ impl Probe {
         let selector = operation["x-selected-by"][0].as_str().map(|name| format!("{name}=1&"));
         let query = match &*id {
             "showPolicy" => "policy",
+            "deleteBucket" => "confirm=shop",
             "deletePrefix" | "countPrefix" => "prefix=x",
             // Its history does not reach back so far, so no stream begins.
             "watchKeys" => "since=1",

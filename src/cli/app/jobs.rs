@@ -444,7 +444,8 @@ async fn all_buckets(client: &Client) -> Result<Vec<String>> {
     let (mut names, mut cursor) = (Vec::new(), None);
     loop {
         let page;
-        (page, cursor) = client.buckets("", ListFormat::JsonLines, cursor.as_deref()).await?;
+        (page, cursor) =
+            client.buckets("", false, ListFormat::JsonLines, cursor.as_deref()).await?;
         for bucket in serde_json::Deserializer::from_slice(&page).into_iter::<BucketSize>() {
             let bucket =
                 bucket.map_err(|error| CliError::Other(format!("the list of buckets: {error}")))?;

@@ -201,18 +201,12 @@ impl Push {
                 "warning: the bucket is strict, but `kvdb dev` and `kvdb test` are not: add `strict = true` to app.toml",
             );
         }
-        if folder.config.strict && !bucket.strict && bucket.has_secret_key && !bucket.has_write_key
-        {
-            return Err(CliError::Other(format!(
-                "the app is strict, but anyone may write its keys: run `kvdb bucket change {}` with --write-key, or with --strict --open-writes",
-                self.bucket
-            )));
-        }
+
         // Without a secret key, the node rejects the push and says why.
         if bucket.has_secret_key && !(bucket.has_read_key && bucket.has_write_key) {
             risks.push(format!(
-                "anyone can use the keys of `{}` through the data API, such as to read or forge sessions: set \
-                 --read-key and --write-key with `kvdb bucket change`",
+                "anyone can use the keys of `{0}` through the data API, such as to read or forge sessions: run \
+                 `kvdb bucket change {0} --open-reads=false --open-writes=false`",
                 self.bucket
             ));
         }

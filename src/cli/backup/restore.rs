@@ -50,7 +50,7 @@ pub(crate) struct Restore {
     /// Replace the existing bucket's data and app. Its hosts, access keys, tokens and secrets stay. Needs the admin key.
     #[arg(long, requires = "bucket", conflicts_with_all = ["new_name", "data"])]
     in_place: bool,
-    /// Allow the data of another bucket that had the same name, perhaps with another owner.
+    /// Allow the data of another bucket that had the same name, or of another cluster.
     #[arg(long, requires = "in_place")]
     other_origin: bool,
     /// Begin although the uncompressed rows would not fit. The copy still stops before the disks are full.
@@ -105,7 +105,7 @@ fn moment(text: &str) -> std::result::Result<u64, String> {
     let time =
         text.parse::<jiff::Timestamp>().ok().and_then(|time| time.as_millisecond().try_into().ok());
     time.ok_or_else(|| {
-        "write an RFC 3339 time with its zone: 2026-12-22T09:00:00Z or 2026-12-22T10:00:00+01:00"
+        "write an RFC 3339 time with its zone, and at most nine decimals: 2026-12-22T09:00:00Z or 2026-12-22T10:00:00+01:00"
             .to_owned()
     })
 }
@@ -256,13 +256,18 @@ impl Restore {
                 )));
             }
             if !self.other_origin && in_place.unfinished() != Some(saved.point()) {
+                if cluster != in_place.cluster && self.selection.cluster_option().is_empty() {
+                    return Err(CliError::Other(format!(
+                        "this is the backup of another cluster, so nothing was replaced: check --from and --url, or confirm with --cluster {cluster}"
+                    )));
+                }
                 in_place.check_origin(&saved, &cluster)?;
             }
             if !self.skip_space_check {
                 in_place.check_room(&saved).await?;
             }
             if cluster != in_place.cluster {
-                note(&format!("warning: this is the backup of another cluster, {cluster}"));
+                note(&format!("this is the backup of another cluster, {cluster}"));
             }
             note(&format!(
                 "the backup is verified, as of {}. Next write: {}",
@@ -281,7 +286,9 @@ impl Restore {
         bucket: &BucketName,
     ) -> Result<()> {
         let new_name = self.new_name.as_ref().unwrap_or(bucket).as_str();
-        let import = Import::prepare(client, new_name, NewBucket::default(), false).await?;
+        let import =
+            Import::prepare(client, new_name, NewBucket::default(), new_name != bucket.as_str())
+                .await?;
         if import.is_taken().await? {
             let text = format!("the bucket `{new_name}` exists: choose a new name with --as");
             return Err(CliError::Other(text));

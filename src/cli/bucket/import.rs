@@ -40,8 +40,8 @@ pub(crate) struct Import<'i> {
     client: &'i Client,
     bucket: &'i str,
     policy: NewBucket,
-    /// Without it, the secret key also guards reads and writes, unless there are keys for those.
-    open: bool,
+    /// True for a restored copy, which serves only its owner until it is enabled.
+    is_disabled: bool,
     journal: Option<Journal>,
     /// An earlier run that was killed just before it could print its result.
     finished: Option<Attempt>,
@@ -53,7 +53,7 @@ impl<'i> Import<'i> {
         client: &'i Client,
         bucket: &'i str,
         policy: NewBucket,
-        open: bool,
+        is_disabled: bool,
     ) -> Result<Self> {
         let target = format!("{}/{bucket}", client.cluster_name().await?);
         let journal = match Journal::open(&format!(
@@ -66,7 +66,7 @@ impl<'i> Import<'i> {
             opened => opened.ok(),
         };
         let earlier: Option<Attempt> = journal.as_ref().and_then(Journal::last);
-        let mut import = Import { client, bucket, policy, open, journal, finished: None };
+        let mut import = Import { client, bucket, policy, is_disabled, journal, finished: None };
         match earlier {
             Some(earlier) if import.is_finished(&earlier).await? => import.finished = Some(earlier),
             Some(earlier) => {
@@ -149,18 +149,22 @@ impl<'i> Import<'i> {
     }
 
     async fn create(&self, attempt: &mut Attempt, first: &[u8], lines: &mut Lines) -> Result<()> {
-        let key = Some(attempt.temporary_key.clone());
+        // Keys that nobody has close the bucket, whichever release the leader runs.
         let closed = NewBucket {
             id: Some(self.bucket.to_owned()),
-            secret_key: key.clone(),
-            write_key: key.clone(),
-            read_key: key,
+            secret_key: Some(attempt.temporary_key.clone()),
+            write_key: Some(random_name()),
+            read_key: Some(random_name()),
             default_ttl: Some(0),
             ..NewBucket::default()
         };
         self.client.create_bucket(&closed).await?;
         attempt.is_created = true;
         let own = self.client.with_key(&attempt.temporary_key);
+        if self.is_disabled {
+            let disable = PolicyChange { disabled: Some(true), ..PolicyChange::default() };
+            retry(async || own.change_bucket(self.bucket, &disable).await).await?;
+        }
         self.pass_revision(&own, attempt.source.1.unwrap_or(0)).await?;
         let (exported, keys) = fill(&own, self.bucket, first, lines).await?;
         attempt.keys = Some(keys);
@@ -193,19 +197,22 @@ impl<'i> Import<'i> {
     fn final_policy(&self, attempt: &Attempt, exported: PolicyLine) -> NewBucket {
         let (chosen, secret) = (self.policy.clone(), self.final_key(attempt));
         let strict = chosen.strict.or(exported.strict.map(|_| true));
-        let guard = || Some(if self.open { "" } else { secret }.to_owned());
+        let open_writes = chosen.open_writes.filter(|is_open| *is_open);
+        let with_writes = open_writes.filter(|_| chosen.read_key.is_none());
+        let open_reads = chosen.open_reads.or(with_writes).filter(|is_open| *is_open);
         NewBucket {
             id: None,
             secret_key: Some(secret.to_owned()),
-            write_key: chosen.write_key.or_else(guard),
-            read_key: chosen.read_key.or_else(guard),
+            write_key: chosen.write_key.or(open_writes.map(|_| String::new())),
+            read_key: chosen.read_key.or(open_reads.map(|_| String::new())),
             signing_key: chosen.signing_key,
             default_ttl: chosen.default_ttl.or(Some(exported.default_ttl)),
             max_keys: chosen.max_keys.or(Some(exported.max_keys)),
             max_bytes: chosen.max_bytes.or(Some(exported.max_bytes)),
             email: chosen.email.or(exported.email),
             strict,
-            open_writes: (self.open && strict == Some(true)).then_some(true),
+            open_reads,
+            open_writes,
         }
     }
 
@@ -248,6 +255,18 @@ impl<'i> Import<'i> {
 
     async fn report(&self, attempt: &Attempt) -> Result<()> {
         let own = self.client.with_key(self.final_key(attempt));
+        if self.is_disabled && retry(async || own.bucket(self.bucket).await).await?.disabled {
+            note(&format!(
+                "the copy serves only its owner until `kvdb bucket change {} --enable`",
+                self.bucket
+            ));
+        } else {
+            self.note_public_parts(&own).await?;
+        }
+        self.print_result(attempt)
+    }
+
+    async fn note_public_parts(&self, own: &Client) -> Result<()> {
         let scripts = retry(async || own.scripts(self.bucket).await).await?;
         let public: Vec<_> = scripts
             .into_iter()
@@ -270,6 +289,10 @@ impl<'i> Import<'i> {
                 own.app_url(self.bucket)
             ));
         }
+        Ok(())
+    }
+
+    fn print_result(&self, attempt: &Attempt) -> Result<()> {
         let mut fields = vec![
             ("bucket", self.bucket.to_owned()),
             ("keys", attempt.keys.unwrap_or(0).to_string()),

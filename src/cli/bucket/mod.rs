@@ -30,22 +30,28 @@ pub(super) enum Bucket {
     #[command(after_help = "\
 Examples:
   kvdb bucket create
-  kvdb bucket create --id shop --strict --private          generate all keys, and print them
-  kvdb bucket create --id shop --secret-key S --write-key W
+  kvdb bucket create --id shop --private                   generate all keys, and print them
+  kvdb bucket create --id shop --secret-key S              only the owner and tokens may read and write
+  kvdb bucket create --id site --secret-key S --open-reads
   kvdb bucket create --id sessions --default-ttl 30m --max-bytes 100000000")]
     Create {
         /// Name of the bucket; without it, the node chooses one that nobody can guess.
         #[arg(long, value_name = "NAME")]
         id: Option<String>,
-        /// Generate and print every key that is not given, so that anonymous callers can neither read nor write.
+        /// Generate and print every key that is not given, except for a right that is opened.
         #[arg(long)]
         private: bool,
         #[command(flatten)]
         policy: Policy,
     },
     /// List all buckets with their sizes. Needs the admin key, or a token with the role `monitor`.
-    #[command(after_help = "Examples:\n  kvdb bucket list --admin-key A")]
+    #[command(
+        after_help = "Examples:\n  kvdb bucket list --admin-key A\n  kvdb bucket list --admin-key A --open"
+    )]
     List {
+        /// List only buckets whose keys anonymous callers can read or write.
+        #[arg(long)]
+        open: bool,
         /// List only buckets whose names begin with this.
         #[arg(default_value = "")]
         prefix: String,
@@ -66,7 +72,8 @@ Examples:
     #[command(after_help = "\
 Examples:
   kvdb bucket change shop --key S --max-keys 1000
-  kvdb bucket change shop --key S --read-key ''          everybody may read
+  kvdb bucket change shop --key S --open-writes=false    anonymous callers may no longer write
+  kvdb bucket change shop --key S --read-key '' --open-reads
   kvdb bucket change shop --key S --signing-key NEW --keep-signing-key")]
     Change {
         /// Name of the bucket.
@@ -79,6 +86,9 @@ Examples:
         /// Accept only tokens of the newest signing key.
         #[arg(long, conflicts_with = "keep_signing_key")]
         drop_previous_signing_key: bool,
+        /// Let a restored copy serve others than its owner: its tokens, its scripts and its app.
+        #[arg(long)]
+        enable: bool,
     },
     /// Replace an access key, and keep the previous one valid for a while.
     #[command(after_help = rotate::EXAMPLES)]
@@ -148,10 +158,10 @@ pub(super) struct Policy {
     /// Key that allows everything, for the owner.
     #[arg(long, value_name = "KEY")]
     secret_key: Option<String>,
-    /// Key for writing; without it, everybody may write.
+    /// Key for writing.
     #[arg(long, value_name = "KEY")]
     write_key: Option<String>,
-    /// Key for reading; without it, everybody may read.
+    /// Key for reading.
     #[arg(long, value_name = "KEY")]
     read_key: Option<String>,
     /// Key that signs tokens; `kvdb token` needs it.
@@ -172,14 +182,16 @@ pub(super) struct Policy {
     /// Turn likely mistakes in scripts and requests into errors; --strict=false ends that.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     strict: Option<bool>,
-    /// Confirm that anyone may write to a strict bucket that has a secret key and no write key.
-    #[arg(long)]
-    open_writes: bool,
+    /// Let anonymous callers read keys; --open-reads=false ends that.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    open_reads: Option<bool>,
+    /// Let anonymous callers write keys, and read them unless there is a read key or --open-reads=false.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    open_writes: Option<bool>,
 }
 
 impl Policy {
-    /// Refuses an empty key, such as that of a variable that is not set: the bucket would be open, and a secret key could
-    /// never be added.
+    /// Refuses an empty key, such as that of a variable that is not set.
     fn check_keys(&self) -> Result<()> {
         let keys = [
             ("--secret-key", &self.secret_key),
@@ -207,7 +219,8 @@ impl Policy {
             max_bytes: self.max_bytes,
             email: self.email,
             strict: self.strict,
-            open_writes: self.open_writes.then_some(true),
+            open_reads: self.open_reads,
+            open_writes: self.open_writes,
         }
     }
 }
@@ -220,29 +233,26 @@ impl Bucket {
                 create(client, policy.named(id), private).await
             }
             Bucket::Move(moving) => moving.run(client).await,
-            Bucket::List { prefix, json } => list(client, &prefix, json).await,
+            Bucket::List { prefix, open, json } => list(client, &prefix, open, json).await,
             Bucket::Show { bucket, json } => {
                 let info = client.bucket(&bucket).await?;
                 if json { print_json(&info) } else { print_info(&info) }
             }
-            Bucket::Change { bucket, policy, keep_signing_key, drop_previous_signing_key } => {
+            Bucket::Change {
+                bucket,
+                policy,
+                keep_signing_key,
+                drop_previous_signing_key,
+                enable,
+            } => {
                 let previous_signing_key = drop_previous_signing_key.then_some("");
                 let policy = policy.named(None);
-                let opened = [
-                    ("--write-key", &policy.write_key, "write and delete"),
-                    ("--read-key", &policy.read_key, "read"),
-                ]
-                .into_iter()
-                .filter(|(_, key, _)| key.as_deref() == Some(""))
-                .map(|(flag, _, right)| {
-                    format!("warning: {flag} is empty, so anonymous callers may {right} keys")
-                });
-                let warnings: Vec<_> = opened.collect();
-                let change = PolicyChange { policy, keep_signing_key, previous_signing_key };
+                let disabled = enable.then_some(false);
+                let change =
+                    PolicyChange { policy, keep_signing_key, previous_signing_key, disabled };
                 for warning in client.change_bucket(&bucket, &change).await? {
                     note(&format!("warning: {warning}"));
                 }
-                warnings.iter().for_each(|warning| note(warning));
                 Ok(())
             }
             Bucket::Rotate(rotate) => rotate.run(client).await,
@@ -252,7 +262,14 @@ impl Bucket {
             Bucket::Import { bucket, file, policy, open } => {
                 policy.check_keys()?;
                 let lines = read_lines(&file)?;
-                Import::prepare(client, &bucket, policy.named(None), open).await?.run(lines).await
+                let mut policy = policy.named(None);
+                if open {
+                    policy.open_writes =
+                        policy.open_writes.or(policy.write_key.is_none().then_some(true));
+                    policy.open_reads =
+                        policy.open_reads.or(policy.read_key.is_none().then_some(true));
+                }
+                Import::prepare(client, &bucket, policy, false).await?.run(lines).await
             }
             Bucket::History { bucket, prefix, last } => {
                 history::print(client, &bucket, prefix.as_bytes(), last).await
@@ -282,14 +299,15 @@ impl Bucket {
 async fn create(client: &Client, mut new: NewBucket, private: bool) -> Result<()> {
     let mut generated = Vec::new();
     let has_secret_key = new.secret_key.is_some();
-    let NewBucket { secret_key, write_key, read_key, signing_key, .. } = &mut new;
-    for (name, key) in [
-        ("secret key", secret_key),
-        ("write key", write_key),
-        ("read key", read_key),
-        ("signing key", signing_key),
+    let NewBucket { secret_key, write_key, read_key, signing_key, open_writes, open_reads, .. } =
+        &mut new;
+    for (name, key, is_open) in [
+        ("secret key", secret_key, None),
+        ("write key", write_key, *open_writes),
+        ("read key", read_key, *open_reads),
+        ("signing key", signing_key, None),
     ] {
-        if private && key.is_none() {
+        if private && key.is_none() && is_open != Some(true) {
             generated.push((name, key.insert(random_name()).clone()));
         }
     }
@@ -320,17 +338,21 @@ async fn create(client: &Client, mut new: NewBucket, private: bool) -> Result<()
         }
         false => print_line(id.as_bytes())?,
     }
-    let has_keys = [&new.secret_key, &new.write_key, &new.read_key].map(Option::is_some);
-    if has_keys[1..].contains(&false) {
-        note(&format!(
-            "anonymous callers may {}; --private prevents that",
-            anonymous_rights(has_keys)
-        ));
+    // Only the node knows what it has stored.
+    let own = client.with_key(new.secret_key.as_deref().unwrap_or_default());
+    let closed = match new.secret_key {
+        Some(_) => {
+            own.bucket(&id).await.ok().map(|info| [true, info.has_write_key, info.has_read_key])
+        }
+        None => Some([false, new.write_key.is_some(), new.read_key.is_some()]),
+    };
+    if let Some(closed) = closed.filter(|closed| closed[1..].contains(&false)) {
+        note(&format!("anonymous callers may {}", anonymous_rights(closed)));
     }
     Ok(())
 }
 
-/// Says what callers without a credential may do, by whether there is a secret, a write and a read key.
+/// Says what callers without a credential may do, by whether owning, writing and reading need one.
 fn anonymous_rights([secret, write, read]: [bool; 3]) -> &'static str {
     match (secret, write, read) {
         (false, false, false) => "do everything, even delete the bucket",
@@ -342,11 +364,11 @@ fn anonymous_rights([secret, write, read]: [bool; 3]) -> &'static str {
     }
 }
 
-async fn list(client: &Client, prefix: &str, json: bool) -> Result<()> {
+async fn list(client: &Client, prefix: &str, only_open: bool, json: bool) -> Result<()> {
     let format = if json { ListFormat::JsonLines } else { ListFormat::Text };
     let mut cursor = None;
     loop {
-        let (lines, more) = client.buckets(prefix, format, cursor.as_deref()).await?;
+        let (lines, more) = client.buckets(prefix, only_open, format, cursor.as_deref()).await?;
         print(&lines)?;
         if more.is_none() {
             return Ok(());
@@ -374,10 +396,13 @@ fn print_info(info: &BucketInfo) -> Result<()> {
         ("reading", access(info.has_read_key)),
         (
             "anyone",
-            format!(
-                "may {}",
-                anonymous_rights([info.has_secret_key, info.has_write_key, info.has_read_key])
-            ),
+            match info.disabled {
+                true => "may do nothing until `kvdb bucket change --enable`".to_owned(),
+                false => format!(
+                    "may {}",
+                    anonymous_rights([info.has_secret_key, info.has_write_key, info.has_read_key])
+                ),
+            },
         ),
         ("signing", format!("{} keys", info.signing_keys)),
         ("email", info.email.clone().unwrap_or_default()),

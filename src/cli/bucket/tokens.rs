@@ -34,8 +34,8 @@ Roles, with --name: deploy, logs, jobs, indexes, export. Deployed code can read 
         #[arg(long)]
         name: Option<String>,
         /// Only for keys that begin with this; end it with a separator, as in `user:1:`.
-        #[arg(long, default_value = "")]
-        prefix: String,
+        #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        prefix: Option<String>,
         /// Time until the token expires: seconds, or with a unit as in 1h; without it, a day.
         #[arg(long, value_name = "TIME", value_parser = time::seconds)]
         ttl: Option<u64>,
@@ -101,6 +101,7 @@ impl Token {
     pub(crate) async fn run(self, client: &Client) -> Result<()> {
         match self {
             Token::Create { bucket, permissions, name: Some(name), prefix, ttl } => {
+                let prefix = prefix.unwrap_or_default();
                 create_named(
                     client,
                     Some(&bucket),
@@ -115,7 +116,7 @@ impl Token {
                         "a token with the role `{role}` needs a name: add --name, as in --name ci"
                     )));
                 }
-                let new = NewToken { prefix, permissions, ttl };
+                let new = NewToken { prefix: prefix.unwrap_or_default(), permissions, ttl };
                 print_line(client.create_token(&bucket, &new).await?.as_bytes())
             }
             Token::List { bucket, json } => list(client, Some(&bucket), json).await,

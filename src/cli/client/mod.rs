@@ -142,15 +142,22 @@ impl Client {
     pub async fn buckets(
         &self,
         prefix: &str,
+        only_open: bool,
         format: ListFormat,
         cursor: Option<&str>,
     ) -> Result<(Bytes, Option<String>)> {
         let mut path =
             format!("{}?{}&{}", paths::BUCKETS, format.query(), paths::pair("prefix", prefix));
+        path.extend(only_open.then_some("&open"));
         if let Some(cursor) = cursor {
             path += &format!("&{}", paths::pair("cursor", cursor));
         }
         let answer = self.transport.call(self.admin(Method::GET, &path)).await?;
+        if text(&answer.headers, paths::IGNORED).is_some() {
+            return Err(self
+                .transport
+                .malformed("the node cannot select open buckets: upgrade it first"));
+        }
         let cursor = text(&answer.headers, paths::CURSOR).map(str::to_owned);
         Ok((answer.body, cursor))
     }

@@ -307,7 +307,7 @@ async fn an_unknown_route_is_told_from_a_missing_app() {
         (
             404,
             vec![("content-type", "application/json".to_owned())],
-            r#"{"error":{"code":"path_not_found","message":"m"}}"#,
+            r#"{"error":{"code":"path_not_found","message":"m","retryable":false,"applied":"no"}}"#,
         )
     })
     .await;
@@ -316,7 +316,7 @@ async fn an_unknown_route_is_told_from_a_missing_app() {
         (
             404,
             vec![("content-type", "application/json".to_owned())],
-            r#"{"error":{"code":"path_not_found","reason":"unknown_route","message":"m"}}"#,
+            r#"{"error":{"code":"path_not_found","reason":"unknown_route","message":"m","retryable":false,"applied":"no"}}"#,
         )
     })
     .await;

@@ -8,7 +8,7 @@ mod members;
 mod relay;
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
@@ -21,6 +21,7 @@ use http::header::{
 };
 use http::uri::Authority;
 use http::{HeaderMap, HeaderValue, StatusCode};
+use kvdb_core::api::address::is_loopback;
 use kvdb_core::api::{Applied, ErrorBody, ErrorDetail, paths};
 use kvdb_core::clock::random_name;
 use serde_json::json;
@@ -134,10 +135,7 @@ async fn route(shared: &Shared, request: Request) -> Response {
 /// Returns false for a name that another site has pointed at this machine (DNS rebinding). Any port is valid, for tunnels.
 fn has_loopback_host(headers: &HeaderMap) -> bool {
     let host = headers.get(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
-    host.is_some_and(|host| {
-        let name = host.host().trim_matches(['[', ']']);
-        name == "localhost" || name.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
-    })
+    host.is_some_and(|host| is_loopback(host.host()))
 }
 
 fn json(body: serde_json::Value) -> Response {

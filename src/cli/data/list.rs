@@ -1,19 +1,18 @@
 //! `kvdb list`: the keys of a bucket at one revision.
 //!
-//! A node streams a list from one view, so the command makes one request. If that breaks off, or the reader holds it up, the
-//! command continues after the last whole entry, and warns if the revision has changed by then.
+//! A node streams a list from one view, so the command makes one request. If that breaks off, the command continues after
+//! the last whole entry, and fails if the revision has changed by then.
 
 use std::ffi::OsString;
 
 use clap::Args;
 use kvdb_core::kv::limits::LIST_LIMIT_DEFAULT;
 
-use super::printer::{Printer, Reader};
+use super::printer::Printer;
 use crate::cli::client::{Client, Entry, ListFormat, ListOptions};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{StatusLine, print, print_lines};
 use crate::cli::terminal::key_encoding::{KeyForm, push_line};
-use crate::cli::terminal::revisions::Revisions;
 
 /// A node reads a list twice to find the cursor at its limit, unless the bucket has fewer keys. So a long list asks for this many.
 const NO_LIMIT: usize = i64::MAX as usize;
@@ -78,7 +77,7 @@ impl List {
             form,
             most: self.limit.unwrap_or(usize::MAX),
             listed: 0,
-            revisions: Revisions::default(),
+            revision: None,
             status: StatusLine::new(),
         };
         let is_exact = matches!(form, Form::Null | Form::Encoded);
@@ -95,7 +94,8 @@ struct Listing {
     form: Form,
     most: usize,
     listed: usize,
-    revisions: Revisions,
+    /// The revision of the first request.
+    revision: Option<u64>,
     status: StatusLine,
 }
 
@@ -110,11 +110,7 @@ enum Ended {
 
 impl Listing {
     async fn list_all(&mut self, client: &Client, printer: &mut Printer) -> Result<(), CliError> {
-        while self.request(client, printer).await? == Ended::Early {
-            if printer.drain().await == Reader::Gone {
-                break;
-            }
-        }
+        while self.request(client, printer).await? == Ended::Early {}
         Ok(())
     }
 
@@ -127,7 +123,15 @@ impl Listing {
         let note_wait = || waiting.show("waiting until other lists have ended");
         let mut stream = client.open_list(&self.bucket, &self.options, note_wait).await?;
         drop(waiting);
-        self.revisions.note(stream.revision);
+        if let Some((first, now)) =
+            self.revision.zip(stream.revision).filter(|(first, now)| first != now)
+        {
+            return Err(CliError::Other(format!(
+                "the list is incomplete: it broke off after {} keys of revision {first}, and the bucket is now at {now}. Run the command again",
+                self.listed
+            )));
+        }
+        self.revision = stream.revision;
         loop {
             let lines = match stream.next_lines().await {
                 Ok(Some(lines)) => lines,
@@ -139,11 +143,8 @@ impl Listing {
                 Err(error) => return Err(error.into()),
             };
             let text = self.take(&lines)?;
-            match printer.push(text).await {
-                _ if self.listed == self.most => return Ok(Ended::Done),
-                Reader::KeepsUp => {}
-                Reader::IsSlow => return Ok(Ended::Early),
-                Reader::Gone => return Ok(Ended::Done),
+            if !printer.push(text)? || self.listed == self.most {
+                return Ok(Ended::Done);
             }
         }
     }

@@ -8,6 +8,7 @@ use ::csv::{ByteRecord, ReaderBuilder, Trim};
 
 use super::number;
 use super::rows::{KeySource, Layout, RECORD_BYTES_MAX, Row, Sink, excerpt, find_field, position};
+use super::template::Template;
 
 const DELIMITERS: [u8; 4] = *b",;\t|";
 /// Maximum lines above the header.
@@ -238,6 +239,8 @@ struct Table<'l> {
     value: Option<usize>,
     /// The positions of the numeric ones among `columns`.
     numbers: Vec<usize>,
+    /// The same for those that are whole numbers in the key. A script builds that key only from a number.
+    integers: Vec<usize>,
     layout: &'l Layout,
 }
 
@@ -262,7 +265,12 @@ impl<'l> Table<'l> {
             .iter()
             .map(|name| find_field(&names, name, "--number"))
             .collect::<Result<Vec<_>, _>>()?;
-        Ok(Table { columns, key, value, numbers, layout })
+        let typed = layout.key_template.iter().flat_map(Template::integer_fields);
+        let integers = typed
+            .filter(|(part, _)| position(&names, part).is_none())
+            .filter_map(|(_, name)| position(&names, name))
+            .collect();
+        Ok(Table { columns, key, value, numbers, integers, layout })
     }
 
     fn row(&self, cells: &[&str], line: u64, count: u64) -> Result<Row, String> {
@@ -320,6 +328,10 @@ impl<'l> Table<'l> {
             let value = if self.numbers.contains(&index) {
                 number::to_json(cell, self.layout)
                     .map_err(|problem| format!("column {}: {problem}", excerpt(name.as_bytes())))?
+            } else if self.integers.contains(&index)
+                && let Ok(number) = cell.trim().parse::<i64>()
+            {
+                number.to_string()
             } else {
                 text(cell)
             };

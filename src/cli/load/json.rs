@@ -321,8 +321,10 @@ impl Parser<'_> {
     fn etcd(&mut self, line: u64, record: &RawValue) -> Result<Row> {
         let EtcdRecord { key, value, lease } = decode(record, "etcd")?;
         self.has_values = self.has_values.max(Some(!value.is_empty()));
-        if lease.is_some_and(|lease| lease.get().trim_matches('"') != "0") {
-            self.sink.remark("warning: keys whose lease is not copied, and which expire only by --ttl or the bucket's default");
+        if lease.is_some_and(|lease| lease.get().trim_matches('"') != "0")
+            && self.layout.ttl.is_none()
+        {
+            return Err("the key has a lease, whose time the export lacks: pass --ttl for all keys, or --ttl 0 to keep them".to_owned());
         }
         Ok(Row::new(line, base64(&key)?, base64(&value)?))
     }

@@ -51,6 +51,14 @@ impl Template {
         })
     }
 
+    /// The names of the parts that have the type `integer`, each with that of its field.
+    pub(super) fn integer_fields(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().filter_map(|part| match part {
+            Part::Field(name) => Some((name.as_str(), name.strip_suffix(":integer")?)),
+            Part::Text(_) | Part::Number(_) => None,
+        })
+    }
+
     /// Warns if a stored record has a field of another type than its part of the key. A script would build another key from it.
     pub(super) fn check_types(&self, value: &[u8]) -> Option<String> {
         let record = LazyCell::new(|| serde_json::from_slice::<Value>(value).unwrap_or_default());
@@ -59,7 +67,7 @@ impl Template {
             let (name, kind) = split_type(name)?;
             let nested = || record.pointer(&format!("/{}", name.replace('.', "/")));
             let (stored, remedy) = match (kind, record.get(name).or_else(nested)?) {
-                ("integer", Value::String(_)) => ("text", format!("pass --number {name} for CSV, or convert the field in the file")),
+                ("integer", Value::String(_)) => ("text", format!("write {{{name}:string}}, or convert the field in the file")),
                 ("string", Value::Number(_)) => ("a number", format!("write {{{name}:integer}}, or store the field as text")),
                 _ => return None,
             };

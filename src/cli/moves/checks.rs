@@ -1,10 +1,10 @@
 //! Checks the target before a move changes anything.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use futures::future::join_all;
 use kvdb_core::api::ErrorCode;
+use kvdb_core::api::address::is_loopback;
 use kvdb_core::api::moves::{BucketStatus, MoveStatus};
 use tokio::time::timeout;
 
@@ -120,13 +120,6 @@ pub(super) async fn check_room(target: &Client, bucket: &str, bytes: u64) -> Res
 }
 
 fn is_exposed(url: &str) -> bool {
-    let is_loopback = |host: &str| {
-        host == "localhost"
-            || host
-                .trim_matches(['[', ']'])
-                .parse()
-                .is_ok_and(|address: IpAddr| address.is_loopback())
-    };
     url::Url::parse(url)
         .is_ok_and(|url| url.scheme() == "http" && !url.host_str().is_some_and(is_loopback))
 }

@@ -146,7 +146,7 @@ impl<'p> InPlace<'p> {
         format!("kvdb backup create {store}{key_file}{}", self.client.printed_options())
     }
 
-    /// Fails if the backup has an earlier bucket of the same name. Restoring from an unrelated cluster only gets a warning.
+    /// Fails if the backup has an earlier bucket of the same name.
     pub(crate) fn check_origin(&self, saved: &Saved, cluster: &str) -> Result<()> {
         let here = || Birth { cluster: cluster.to_owned(), bucket: saved.id };
         let (birth, own) =

@@ -15,6 +15,7 @@
 //! - A code says "nothing was written" only if that is certain.
 
 pub mod access;
+pub mod address;
 pub mod app;
 pub mod coordination;
 pub mod data;

@@ -133,7 +133,8 @@ parameters! {
     EXPORT: query "export", Flag, "Export the whole bucket instead of listing";
     QUARANTINED: query "quarantined", Flag, "Export the data of this quarantined or damaged node, which may differ from the cluster's";
     FROM: query "from", Integer(u64::MAX), "The first log entry";
-    CONFIRM: query "confirm", Text, "The name of the bucket again. A strict bucket is deleted only with it";
+    CONFIRM: query "confirm", Text, "The name of the bucket again. Without it, nothing is deleted";
+    OPEN: query "open", Flag, "Only the buckets whose keys anyone may read or write";
     POLICY: query "policy", Flag, "Return the policy";
     SOURCE: query "source", StrictFlag, "Return the source instead of running the script";
     SCRIPT_VERSION: query "scriptVersion" as "version", Integer(u64::MAX), "With `source`: that of this version; default: the current one";

@@ -301,7 +301,10 @@ pub struct NewBucket {
     /// True to turn likely mistakes in scripts and requests into errors.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub strict: Option<bool>,
-    /// Confirms that anyone may write to a strict bucket that has a secret key and no write key.
+    /// True to let anyone read keys. A new bucket that has any access key is closed otherwise.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub open_reads: Option<bool>,
+    /// True to let anyone write and delete keys. It opens reads too, unless there is a read key or `open_reads` is false.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub open_writes: Option<bool>,
 }
@@ -327,6 +330,9 @@ pub struct PolicyChange {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String", default, extend("const" = ""))]
     pub previous_signing_key: Option<&'static str>,
+    /// True to serve only the owner, which removes the read key. False enables a restored copy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disabled: Option<bool>,
 }
 
 fn without_id(schema: &mut Schema) {
@@ -384,9 +390,9 @@ pub struct BucketInfo {
     pub email: Option<String>,
     /// True if it has a secret key.
     pub has_secret_key: bool,
-    /// True if it has a write key.
+    /// True if writing needs a key or a token.
     pub has_write_key: bool,
-    /// True if it has a read key.
+    /// True if reading needs a key or a token.
     pub has_read_key: bool,
     /// Number of valid signing keys: two while one replaces the other.
     pub signing_keys: usize,
@@ -396,6 +402,9 @@ pub struct BucketInfo {
     /// The number of a strict bucket's rule set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub strict_rules: Option<u32>,
+    /// True if it serves only its owner.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub disabled: bool,
 }
 
 /// A bucket in the list of all buckets.
@@ -425,6 +434,9 @@ pub struct BucketSize {
     /// During and after a move or an in-place restore: `incoming`, `closed`, `moved`, `away` or `restoring`. Missing if it serves clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<String>,
+    /// With the parameter `open`: the rights that need no credential, of `read` and `write`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub open: Vec<String>,
 }
 
 /// The answer of `POST /BUCKET/tokens/` for clients that accept JSON.

@@ -1,9 +1,9 @@
 //! The policy of a bucket: its keys, the default time to live, and quotas.
 //!
-//! A bucket has up to four keys. The secret key allows everything. The write key allows writing, the read key
-//! reading; if one of them is not set, everybody may write or read. Listing needs the secret key if there is
-//! one. The signing key signs tokens (`kv::token`), which carry some of these rights. Keys are stored as
-//! hashes and compared in constant time.
+//! A bucket has up to four keys. The secret key allows everything. The write key allows writing, and the read key
+//! reading. Each of those two rights is open to everybody, needs its key, or is closed to all but the owner and tokens.
+//! Listing needs the secret key if there is one. The signing key signs tokens (`kv::token`), which carry some of these
+//! rights. Keys are stored as hashes and compared in constant time.
 
 use std::fmt;
 
@@ -26,7 +26,18 @@ const STRICT_LAYOUT: u8 = 6;
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyHash([u8; 32]);
 
+/// These stand in the place of a key that is not set. No key has such a hash, so every binary that can read a policy
+/// treats the right as closed. They differ, because keys with equal hashes are rotated together.
+const NO_WRITER: KeyHash = KeyHash([0; 32]);
+const NO_READER: KeyHash = KeyHash([1; 32]);
+/// In the place of the read key: the bucket serves only its owner.
+const DISABLED: KeyHash = KeyHash([2; 32]);
+
 impl KeyHash {
+    fn is_of_key(&self) -> bool {
+        ![NO_WRITER, NO_READER, DISABLED].contains(self)
+    }
+
     /// Hashes a key. Fails if it is empty or too long.
     pub fn of(key: &str) -> Result<Self> {
         if key.is_empty() || key.len() > POLICY_KEY_BYTES_MAX {
@@ -82,9 +93,9 @@ impl AccessKey {
 pub struct Policy {
     /// The owner's key.
     pub secret_key: Option<KeyHash>,
-    /// The key for writing.
+    /// The key for writing; `None` if everybody may write.
     pub write_key: Option<KeyHash>,
-    /// The key for reading.
+    /// The key for reading; `None` if everybody may read.
     pub read_key: Option<KeyHash>,
     /// The key that tokens are signed with.
     pub signing_key: Option<SigningKey>,
@@ -118,7 +129,7 @@ pub struct SigningKey {
 /// A change of a policy. A field that is `None` stays as it is; an empty key removes the key.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct PolicyPatch {
-    /// The owner's key. It can be changed, but not added to an existing bucket or removed.
+    /// The owner's key. It cannot be removed, and only the admin can add one to an existing bucket.
     pub secret_key: Option<String>,
     /// The key for writing.
     pub write_key: Option<String>,
@@ -140,8 +151,14 @@ pub struct PolicyPatch {
     pub email: Option<String>,
     /// True to make the bucket strict.
     pub strict: Option<bool>,
-    /// Confirms that anyone may write to a strict bucket that has a secret key.
-    pub open_writes: bool,
+    /// Opens or closes writing for callers without a credential.
+    pub open_writes: Option<bool>,
+    /// The same for reading.
+    pub open_reads: Option<bool>,
+    /// True to serve only the owner. That removes the read key.
+    pub disabled: Option<bool>,
+    /// True if the caller has the admin key.
+    pub is_by_admin: bool,
 }
 
 // It holds keys, so it must not appear in logs.
@@ -154,49 +171,101 @@ impl fmt::Debug for PolicyPatch {
 impl PolicyPatch {
     /// Makes the policy of a new bucket.
     pub fn create(&self) -> Result<Policy> {
-        let secret_key = changed_key(&None, self.secret_key.as_deref())?;
-        let mut policy = Policy { secret_key, ..Policy::default() };
-        self.apply_to(&mut policy)?;
+        let mut policy = Policy::default();
+        match self.secret_key.as_deref() {
+            Some("") => {
+                return Err(Error::invalid(
+                    "`secret_key` is empty or null, so anyone would own the bucket: give it a value, or leave it out",
+                ));
+            }
+            Some(key) => policy.set_first_secret_key(KeyHash::of(key)?),
+            None if self.restricts() => policy.close(),
+            None => {}
+        }
+        self.apply_to(&mut policy, true)?;
+        // Nobody could ever use, open or delete such a bucket.
+        for (key, stored) in
+            [(AccessKey::Write, &policy.write_key), (AccessKey::Read, &policy.read_key)]
+        {
+            if policy.secret_key.is_none() && stored.is_some() && policy.key(key).is_none() {
+                let right = key.as_str();
+                return Err(Error::invalid(format!(
+                    "the bucket has neither a secret key nor a {right} key: set `secret_key`, or let anyone {right} with \
+                     `open_{right}s=true` (`--open-{right}s`)"
+                )));
+            }
+        }
         Ok(policy)
+    }
+
+    /// Returns true if it names a key for reading or writing, even an empty one, or closes one of those rights.
+    pub fn restricts(&self) -> bool {
+        self.write_key.is_some()
+            || self.read_key.is_some()
+            || [self.open_writes, self.open_reads].contains(&Some(false))
     }
 
     /// Changes the policy of an existing bucket.
     pub fn change(&self, policy: &Policy) -> Result<Policy> {
         let mut policy = policy.clone();
-        if policy.secret_key.is_none() {
-            // Otherwise a stranger could take over a public bucket by setting its keys.
-            let text = "the bucket was made without a secret key: its policy cannot be changed";
-            return Err(Error::Forbidden(text.to_owned()));
-        }
-        if let Some(secret_key) = self.secret_key.as_deref() {
-            if secret_key.is_empty() {
+        match (self.secret_key.as_deref(), &policy.secret_key) {
+            (Some(""), _) => {
                 return Err(Error::invalid("the secret key cannot be taken away, only changed"));
             }
-            policy.secret_key = Some(KeyHash::of(secret_key)?);
+            (Some(key), Some(_)) => policy.secret_key = Some(KeyHash::of(key)?),
+            (Some(key), None) if self.is_by_admin => policy.set_first_secret_key(KeyHash::of(key)?),
+            // Otherwise anyone could take over a public bucket by setting its keys.
+            (_, None) => {
+                return Err(Error::Forbidden(
+                    "the bucket was made without a secret key: its policy cannot be changed until the admin key gives it one"
+                        .to_owned(),
+                ));
+            }
+            (None, Some(_)) => {}
         }
-        self.apply_to(&mut policy)?;
+        self.apply_to(&mut policy, false)?;
         Ok(policy)
     }
 
+    /// Decides who may write and read.
+    fn apply_rights(&self, policy: &mut Policy, is_new: bool) -> Result<()> {
+        // A form sends the fields that were left blank. In a new bucket, they remove nothing.
+        let [write_key, read_key] = [&self.write_key, &self.read_key]
+            .map(|key| key.as_deref().filter(|key| !is_new || !key.is_empty()));
+        let were_writes_closed = policy.write_key.is_some();
+        change_right(&mut policy.write_key, AccessKey::Write, write_key, self.open_writes)?;
+        let opens_both = were_writes_closed
+            && policy.write_key.is_none()
+            && read_key.is_none()
+            && policy.read_key == Some(NO_READER);
+        let open_reads = self.open_reads.or(opens_both.then_some(true));
+        if self.disabled.unwrap_or(policy.is_disabled()) {
+            if read_key.is_some() || self.open_reads == Some(true) || self.open_writes == Some(true)
+            {
+                return Err(Error::invalid(
+                    "a disabled bucket serves only its owner: enable it with `disabled=false` (`--enable`)",
+                ));
+            }
+            policy.read_key = Some(DISABLED);
+            return Ok(());
+        }
+        change_right(&mut policy.read_key, AccessKey::Read, read_key, open_reads)
+    }
+
     /// Changes everything but the secret key.
-    fn apply_to(&self, policy: &mut Policy) -> Result<()> {
-        let was_confirmed = policy.needs_open_writes();
-        policy.write_key = changed_key(&policy.write_key, self.write_key.as_deref())?;
+    fn apply_to(&self, policy: &mut Policy, is_new: bool) -> Result<()> {
+        if self.disabled == Some(false) && policy.is_disabled() {
+            policy.read_key = Some(NO_READER);
+        }
+        self.apply_rights(policy, is_new)?;
         if let Some(is_strict) = self.strict {
             policy.strict = is_strict.then_some(policy.strict.unwrap_or(STRICT_RULES));
         }
-        if policy.needs_open_writes() && !was_confirmed && !self.open_writes {
-            return Err(Error::invalid(
-                "a secret key alone lets anyone write and delete keys, and a strict bucket must say so: set a write key, or send \
-                 `strict=true&open_writes=true` (`--strict --open-writes` for `kvdb bucket`)",
-            ));
-        }
-        policy.read_key = changed_key(&policy.read_key, self.read_key.as_deref())?;
         if let Some(new) = self.signing_key.as_deref() {
             let old = policy.signing_key.take();
             let number = policy.signing_keys + 1;
             policy.signing_keys = number;
-            let hash = changed_key(&None, Some(new))?;
+            let hash = (!new.is_empty()).then(|| KeyHash::of(new)).transpose()?;
             policy.signing_key = hash.map(|hash| SigningKey { hash, number });
             policy.previous_signing_key = old.filter(|_| self.keep_signing_key);
         }
@@ -223,12 +292,37 @@ impl PolicyPatch {
     }
 }
 
-fn changed_key(old: &Option<KeyHash>, new: Option<&str>) -> Result<Option<KeyHash>> {
-    match new {
-        None => Ok(old.clone()),
-        Some("") => Ok(None),
-        Some(key) => KeyHash::of(key).map(Some),
-    }
+/// Changes the write key or the read key. Only `open` can give the right to everybody.
+fn change_right(
+    stored: &mut Option<KeyHash>,
+    of: AccessKey,
+    key: Option<&str>,
+    open: Option<bool>,
+) -> Result<()> {
+    let (right, has_key) = (of.as_str(), stored.as_ref().is_some_and(KeyHash::is_of_key));
+    let conflict = || {
+        Error::invalid(format!(
+            "a {right} key contradicts `open_{right}s=true`: leave one out, or remove a stored key with an empty `{right}_key`"
+        ))
+    };
+    *stored = match (key, open) {
+        (None, Some(true)) if has_key => return Err(conflict()),
+        (None | Some(""), Some(true)) => None,
+        (Some(_), Some(true)) => return Err(conflict()),
+        (None, Some(false)) if has_key => return Ok(()),
+        (None | Some(""), Some(false)) => {
+            Some(if of == AccessKey::Write { NO_WRITER } else { NO_READER })
+        }
+        (Some(""), None) if stored.is_some() => {
+            return Err(Error::invalid(format!(
+                "`{right}_key` is empty or null: add `open_{right}s=true` (`--open-{right}s`) to let anyone {right}, or \
+                 `open_{right}s=false` to leave that to the owner and to tokens"
+            )));
+        }
+        (None | Some(""), None) => return Ok(()),
+        (Some(key), _) => Some(KeyHash::of(key)?),
+    };
+    Ok(())
 }
 
 /// The key or token that a request carries, if any.
@@ -279,8 +373,40 @@ impl Policy {
         Ok(Policy { strict, ..policy })
     }
 
-    fn needs_open_writes(&self) -> bool {
-        self.strict.is_some() && self.secret_key.is_some() && self.write_key.is_none()
+    fn set_first_secret_key(&mut self, key: KeyHash) {
+        self.secret_key = Some(key);
+        self.close();
+    }
+
+    /// Closes the rights that have no key.
+    fn close(&mut self) {
+        self.write_key.get_or_insert(NO_WRITER);
+        self.read_key.get_or_insert(NO_READER);
+    }
+
+    /// Returns true if the bucket serves only its owner, as a restored copy does at first.
+    pub fn is_disabled(&self) -> bool {
+        self.read_key == Some(DISABLED)
+    }
+
+    /// Fails if the bucket serves only its owner.
+    pub fn check_enabled(&self) -> Result<()> {
+        match self.is_disabled() {
+            true => Err(Error::Forbidden(
+                "the bucket is disabled: its owner can enable it with `kvdb bucket change BUCKET --enable`".to_owned(),
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// The rights that need no credential: `read`, `write`, or both.
+    pub fn open_rights(&self) -> Vec<&'static str> {
+        let rights = [("read", &self.read_key), ("write", &self.write_key)];
+        rights
+            .into_iter()
+            .filter(|(_, key)| key.is_none() && !self.is_disabled())
+            .map(|(right, _)| right)
+            .collect()
     }
 
     /// The rights of a caller with one of the bucket's keys, or with none. Fails if the credential is no key
@@ -308,11 +434,12 @@ impl Policy {
     }
 
     pub(super) fn key(&self, key: AccessKey) -> Option<&KeyHash> {
-        match key {
-            AccessKey::Secret => self.secret_key.as_ref(),
-            AccessKey::Write => self.write_key.as_ref(),
-            AccessKey::Read => self.read_key.as_ref(),
-        }
+        let stored = match key {
+            AccessKey::Secret => &self.secret_key,
+            AccessKey::Write => &self.write_key,
+            AccessKey::Read => &self.read_key,
+        };
+        stored.as_ref().filter(|hash| hash.is_of_key())
     }
 
     pub(super) fn set_key(&mut self, key: AccessKey, hash: KeyHash) {

@@ -30,6 +30,7 @@ pub(super) fn check(
         let app = App::read(txn)?
             .filter(|_| is_same)
             .ok_or_else(|| Error::not_found(Missing::App, &request.base))?;
+        txn.policy()?.check_enabled()?;
         call.name = app.main.ok_or_else(|| Error::not_found(Missing::Path, &call.request.path))?;
         return Ok(on_behalf_of_owner());
     }

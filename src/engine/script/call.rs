@@ -115,6 +115,8 @@ pub struct ScriptCall {
     pub kind: CallKind,
     /// The reads of the request that must be recorded.
     pub observe: Observe,
+    /// True for the dry run of a migration.
+    pub imitates_migration: bool,
 }
 
 impl ScriptCall {
@@ -130,6 +132,7 @@ impl ScriptCall {
             resumed: Resumed::default(),
             kind: CallKind::Request,
             observe: Observe::Nothing,
+            imitates_migration: false,
         }
     }
 

@@ -44,6 +44,7 @@ pub(super) async fn read_app_rows(
 ) -> Result<(App, Transaction)> {
     let mut txn = server.node.group().read_rows(&site.bucket, rehearse).await?;
     let is_same = site.request.bound_to.is_none_or(|bucket| bucket == txn.bucket());
+    txn.policy()?.check_enabled()?;
     let app = App::read(&mut txn)?.filter(|_| is_same);
     Ok((app.ok_or_else(|| Error::not_found(Missing::App, &site.request.base))?, txn))
 }

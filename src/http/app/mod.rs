@@ -119,9 +119,8 @@ pub(super) async fn serve(
             response = etag::unless_known(head, response);
         }
         access.add_headers(head, response.headers_mut());
-    }
-    // A follower that sends the request's ID also removes the route from the response.
-    if head.has_forwarded_id {
+    } else {
+        // The follower removes it from the response.
         add_route(head, &mut response);
     }
     response

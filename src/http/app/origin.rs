@@ -21,8 +21,6 @@ use crate::response;
 use crate::server::state::ServerState;
 
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
-/// Gives a page an origin of its own, without cookies and storage.
-const SANDBOX: HeaderValue = HeaderValue::from_static("sandbox allow-scripts allow-forms");
 
 /// The relation between the sender of a request and the app.
 pub(super) enum Access {
@@ -135,7 +133,7 @@ impl Access {
             headers.append(VARY, HeaderValue::from_static("Origin"));
         } else {
             // Appended: browsers enforce each policy, so the app's own cannot lift it.
-            headers.append(CONTENT_SECURITY_POLICY, SANDBOX);
+            headers.append(CONTENT_SECURITY_POLICY, response::sandbox::SANDBOX);
         }
         match self {
             Access::Listed(origin) => {

@@ -4,7 +4,7 @@ use futures::FutureExt;
 use futures::future::ready;
 use http::Method;
 use kvdb_core::api::ErrorCode::{Conflict, Corrupt, MemberNotFound, NoLeader};
-use kvdb_core::api::parameters::{CURSOR, FORMAT, FROM, LIMIT, PREFIX, RAFT, WAIT, WRITES};
+use kvdb_core::api::parameters::{CURSOR, FORMAT, FROM, LIMIT, OPEN, PREFIX, RAFT, WAIT, WRITES};
 use kvdb_core::api::{self, paths};
 use kvdb_core::kv::Role::{Backup, Logs, Monitor, Operate};
 
@@ -127,7 +127,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         summary: "List all buckets by name, with their sizes",
         roles: &[Monitor, Operate],
         path: paths::BUCKETS,
-        parameters: &[PREFIX, CURSOR, LIMIT, FORMAT],
+        parameters: &[PREFIX, OPEN, CURSOR, LIMIT, FORMAT],
         returns: &[TEXT, json::<Vec<api::BucketSize>>("Buckets"), LINES],
         metric: "buckets",
         handler: |server, head, _| bucket_list::list(server, head).boxed(),

@@ -30,7 +30,7 @@ const SET_KEY: Endpoint = Endpoint {
     method: Method::PUT,
     path: "/{bucket}/{key}",
     parameters: &[TTL, IF_MATCH, IF_ABSENT, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
-    others: Others::Rejected(&["email", "from", "id", "source"]),
+    advice: "In a key, write `?` as %3F. Conditions are the headers If-Match and If-None-Match",
     needs: Needs::Bucket("`write`"),
     body: &[BYTES, BINARY],
     limit: BodyLimit::value("a value").verbatim(),
@@ -47,8 +47,8 @@ const DELETE_PREFIX: Endpoint = Endpoint {
     method: Method::DELETE,
     path: "/-/buckets/{bucket}/keys",
     parameters: &[DELETED_PREFIX, LIMIT, CURSOR, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
-    others: Others::AllRejected,
-    advice: "To only count the keys, add `dry_run`",
+
+    advice: "In a prefix, write `&` as %26. To only count the keys, add `dry_run`",
     needs: Needs::Bucket("`delete` and `enumerate`"),
     returns: &[json::<Deleted>("Deleted")],
     audit: Some("delete keys by prefix"),
@@ -93,10 +93,10 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     },
     Endpoint {
         id: "deleteKey",
-        summary: "Delete a key, if it exists. With an empty key, this request deletes the bucket",
+        summary: "Delete a key, if it exists",
         method: Method::DELETE,
         parameters: &[IF_MATCH, IF_ABSENT, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
-        others: Others::Rejected(&["email", "id", "source", "ttl"]),
+
         needs: Needs::Bucket("`delete`"),
         body: &[],
         headers: &[],
@@ -151,7 +151,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         method: Method::DELETE,
         path: KEYS.path,
         parameters: &[CONFIRM, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
-        others: Others::RejectedOrBare,
+
         advice: buckets::DELETION_ADVICE,
         audit: Some("delete a bucket"),
         metric: "list",
@@ -215,6 +215,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         ],
         audit: Some("change a policy"),
         metric: "bucket",
+        advice: buckets::POLICY_ADVICE,
         handler: |server, head, body| buckets::change_policy(server, head, body).boxed(),
         ..WRITE
     },
@@ -224,6 +225,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         path: "/",
         parameters: &[CREATION_KEY, IDEMPOTENCY_TTL],
         needs: Needs::Creator,
+        advice: buckets::POLICY_ADVICE,
         body: &[
             media(FORM, "NewBucketForm", schema::of::<api::NewBucket>),
             media(JSON, "NewBucket", schema::nullable::<api::NewBucket>),

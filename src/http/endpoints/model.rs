@@ -70,7 +70,7 @@ pub(crate) enum Needs {
     Nothing,
     /// The admin key, which is checked before the handler runs.
     Admin,
-    /// The admin key under `--create-buckets admin`.
+    /// The admin key, unless `--create-buckets` spares the caller.
     Creator,
     /// These permissions. The bucket's policy decides, in the state that the request runs on.
     Bucket(&'static str),
@@ -150,6 +150,16 @@ impl Endpoint {
         })
     }
 
+    /// The treatment of names that it does not take. A POST that runs on a replica is a read with a body.
+    fn others(&self) -> Others {
+        match self.others {
+            Others::Rejected(tolerated) if self.may_write() && self.runs != Runs::Replica => {
+                Others::AllRejected(tolerated)
+            }
+            others => others,
+        }
+    }
+
     /// Checks the names in the query that it does not take.
     pub(crate) fn check_query(&self, head: &RequestHead) -> Result<Ignored> {
         let mut ignored = Ignored::default();
@@ -161,7 +171,7 @@ impl Endpoint {
             if !own().chain(CREDENTIALS).any(|own| own == name) {
                 let own: Vec<_> = own().collect();
                 ignored
-                    .add(name, value, &own, self.others)
+                    .add(name, value, &own, self.others())
                     .map_err(|error| self.with_advice(error))?;
             }
         }
@@ -172,14 +182,15 @@ impl Endpoint {
     pub(crate) fn check_unused_body(&self, head: &RequestHead, body: &Bytes) -> Result<Ignored> {
         let Ok(fields) = Fields::parse(head, body) else { return Ok(Ignored::default()) };
         let in_body = |error| self.with_advice(Error::invalid(format!("in the body, {error}")));
-        fields.check_names(&[], self.others).map_err(in_body)
+        fields.check_names(&[], self.others()).map_err(in_body)
     }
 
     fn with_advice(&self, error: Error) -> Error {
-        if self.advice.is_empty() {
-            error
-        } else {
-            Error::invalid(format!("{error}. {}", self.advice))
+        let text = error.to_string();
+        match self.advice {
+            "" => error,
+            advice if text.ends_with('?') => Error::invalid(format!("{text} {advice}")),
+            advice => Error::invalid(format!("{text}. {advice}")),
         }
     }
 }

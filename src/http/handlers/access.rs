@@ -43,7 +43,6 @@ pub(crate) async fn create_token(
     let created: CallResult = match &head.args.bucket {
         None => server.node.group().create_cluster_token(token).await,
         Some(bucket) => {
-            server.check_ignored(head, &ignored)?;
             let operation = Operation::NameToken(Box::new(token));
             let request = BucketRequest::Operation(operation, head.credential()?, Some(head.cause));
             server.node.group().execute(bucket, request, None).await
@@ -93,7 +92,7 @@ pub(crate) async fn rotate(
     let body = body.read().await?;
     let fields = Fields::parse(head, &body)?;
     let ignored = fields.check::<KeyRotation>(&[])?;
-    server.check_ignored(head, &ignored)?;
+
     let key = AccessKey::ALL.into_iter().find(|key| fields.text("replace") == Some(key.as_str()));
     let rotation = Rotation {
         key: key.ok_or_else(|| Error::invalid("`replace` is secret, write or read"))?,

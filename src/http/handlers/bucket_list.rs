@@ -8,7 +8,7 @@ use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::jobs::Scheduler;
 use kvdb_core::kv::limits::LIST_LIMIT_DEFAULT;
 use kvdb_core::kv::transaction::derived::queue_counts;
-use kvdb_core::kv::{BucketId, DIRECTORY, Table, View, keyspace, store};
+use kvdb_core::kv::{BucketId, DIRECTORY, Policy, Table, View, keyspace, store};
 
 use crate::request::head::RequestHead;
 use crate::response::format::{Format, format_rows};
@@ -22,7 +22,8 @@ pub(crate) async fn list(server: &ServerState, head: &RequestHead) -> Outcome {
     let cursor = head.query.get("cursor").cloned();
     let (view, now) = server.node.group().linearizable_view().await?;
     let limit = asked.min(LIST_LIMIT_DEFAULT);
-    let read = move || read_page((&*view, now), &prefix, cursor.as_ref(), limit);
+    let only_open = head.query.flag("open");
+    let read = move || read_page((&*view, now), (&prefix, only_open), cursor.as_ref(), limit);
     let page = tokio::task::spawn_blocking(read).await;
     let (buckets, is_cut) = page.map_err(|e| Error::Internal(format!("buckets: {e}")))??;
     let mut response = format_rows(&buckets, format, |bucket| {
@@ -37,12 +38,15 @@ pub(crate) async fn list(server: &ServerState, head: &RequestHead) -> Outcome {
             dead_letters,
             queue_lag: _,
             state,
+            open,
         } = bucket;
+        let open =
+            if open.is_empty() { String::new() } else { format!(" open={}", open.join(",")) };
         let dead = dead_letters.map(|jobs| format!(" dead_letters={jobs}")).unwrap_or_default();
         let state = state.as_ref().map(|state| format!(" state={state}")).unwrap_or_default();
         let failed = failed_jobs.map(|jobs| format!(" failed_jobs={jobs}")).unwrap_or_default();
         format!(
-            "{id} revision={revision} keys={keys} bytes={bytes} scripts={scripts} tokens={tokens}{failed}{state}{dead}"
+            "{id} revision={revision} keys={keys} bytes={bytes} scripts={scripts} tokens={tokens}{failed}{state}{dead}{open}"
         )
     })?;
     if is_cut && let Some(last) = buckets.last() {
@@ -60,7 +64,7 @@ pub(crate) async fn list(server: &ServerState, head: &RequestHead) -> Outcome {
 /// there are more.
 fn read_page(
     (view, now): (&dyn View, u64),
-    prefix: &[u8],
+    (prefix, only_open): (&[u8], bool),
     cursor: Option<&Bytes>,
     limit: usize,
 ) -> Result<(Vec<BucketSize>, bool)> {
@@ -73,6 +77,10 @@ fn read_page(
         }
         let id: BucketId = encoding::decode("directory row", &row?.1)?;
         let Some(meta) = store::meta(view, id)? else { continue };
+        let open = if only_open { open_rights(view, id)? } else { Vec::new() };
+        if only_open && open.is_empty() {
+            continue;
+        }
         let counts = meta.counts;
         let scheduler = store::row(view, id, &Scheduler::row())?;
         let scheduler: Option<Scheduler> =
@@ -83,6 +91,7 @@ fn read_page(
                 .filter(|own| !own.is_serving())
                 .map(|own| own.state.name().to_owned()),
             id: meta.name.into(),
+            open,
             revision: meta.revision,
             keys: counts.keys,
             bytes: counts.bytes,
@@ -96,4 +105,11 @@ fn read_page(
         });
     }
     Ok((buckets, false))
+}
+
+/// A bucket that has moved away has no policy here.
+fn open_rights(view: &dyn View, id: BucketId) -> Result<Vec<String>> {
+    let policy =
+        store::named(view, id, Table::Policy, "")?.map(|row| Policy::decode(&row)).transpose()?;
+    Ok(policy.iter().flat_map(Policy::open_rights).map(str::to_owned).collect())
 }

@@ -4,7 +4,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use http::header::LOCATION;
 use http::{HeaderValue, StatusCode};
-use kvdb_core::api::{BucketCreated, BucketInfo, NewBucket, PolicyChange, paths, schema};
+use kvdb_core::api::{BucketCreated, BucketInfo, NewBucket, PolicyChange, paths};
 use kvdb_core::error::{Error, Missing, Result};
 use kvdb_core::kv::{BucketName, IdempotencyKey, Operation, PolicyPatch, Transaction};
 use kvdb_engine::eval::BucketRequest;
@@ -14,7 +14,7 @@ use crate::request::body::RequestBody;
 use crate::request::fields::Fields;
 use crate::request::head::RequestHead;
 use crate::request::idempotency::read_idempotency_key;
-use crate::request::names::{Ignored, Others};
+
 use crate::response::format::Format;
 use crate::response::{
     self, JSON, Outcome, from_call_response, from_result, to_json, with_ignored,
@@ -25,7 +25,22 @@ use crate::server::state::ServerState;
 const CREATION_KEY_BYTES_MIN: usize = 16;
 
 /// The fields of `GET /BUCKET?policy` that cannot be set. Clients send them back with their changes.
-const READ_ONLY: &[&str] = &["id", "keys", "signing_keys"];
+const READ_ONLY: &[&str] = &[
+    "id",
+    "revision",
+    "keys",
+    "bytes",
+    "scripts",
+    "tokens",
+    "has_secret_key",
+    "has_write_key",
+    "has_read_key",
+    "signing_keys",
+    "strict_rules",
+];
+/// Added to the error for a field of a policy in the query.
+pub(crate) const POLICY_ADVICE: &str =
+    "The policy goes in the body, as in `curl -d secret_key=KEY`";
 /// Added to the errors of a deletion that seems to be meant for fewer keys.
 pub(crate) const DELETION_ADVICE: &str = "This request deletes the whole bucket. To delete some keys, send \
     DELETE /-/buckets/BUCKET/keys?prefix=PREFIX, or run `kvdb delete BUCKET --prefix PREFIX`";
@@ -37,37 +52,34 @@ pub(crate) async fn create(
     head: &RequestHead,
     body: &mut RequestBody,
 ) -> Outcome {
+    let is_restricted = server.restricts_creation(head);
+    if is_restricted {
+        server.check_admin(head).await.map_err(explain_creation)?;
+    }
     let body = body.read().await?;
-    let fields = policy_fields(head, &body)?;
-    let mut ignored = fields.check::<NewBucket>(&[
-        "keep_signing_key",
-        "previous_signing_key",
-        "keys",
-        "signing_keys",
-    ])?;
+    let fields = Fields::parse(head, &body)?;
     if let Some(name) = ["password", "secret", "private"].into_iter().find(|name| fields.flag(name))
     {
-        let text = format!(
-            "`{name}` would not protect the bucket: set secret_key, write_key and read_key"
-        );
+        let text = format!("`{name}` would not protect the bucket: set `secret_key`");
         return Err(Error::invalid(text).into());
     }
+    let ignored = fields.check::<NewBucket>(READ_ONLY)?;
     let name = match fields.text("id") {
         Some(id) => BucketName::parse(id)?,
         None => server.node.random_bucket_name(),
     };
     let mut policy = parse_policy(&fields)?;
-    if policy.strict == Some(true) {
-        if policy.secret_key.as_deref() == Some("") {
-            return Err(
-                Error::invalid("`secret_key` is empty: leave it out, or give it a value").into()
-            );
-        }
-        check_all_known(&ignored)?;
-    }
-    // Forms send their empty fields, so it is not rejected.
-    if policy.secret_key.as_deref() == Some("") {
-        ignored.add("secret_key", b"", &[], Others::Ignored)?;
+    let is_keyless = policy.secret_key.is_none() && !policy.restricts();
+    if is_restricted
+        && is_keyless
+        && fields.text("id").is_some()
+        && policy.open_writes != Some(true)
+    {
+        return Err(Error::invalid(
+            "anyone who guesses the name would own this bucket: set `secret_key` (`--private`), or confirm with \
+             `open_writes=true` (`--open-writes`)",
+        )
+        .into());
     }
     if fields.number("default_ttl")?.is_none() {
         policy.default_ttl = Some(server.default_ttl);
@@ -77,6 +89,16 @@ pub(crate) async fn create(
     let response =
         creation_response(head, answer).map_err(|error| Error::Unknown(error.to_string()))?;
     Ok(with_ignored(response, &ignored))
+}
+
+fn explain_creation(error: Error) -> Error {
+    match error {
+        Error::Forbidden(cause) => Error::Forbidden(format!(
+            "{cause}. Creating a bucket needs that key, unless the node listens only on loopback and the request is local, \
+             or the node runs with `--create-buckets open`"
+        )),
+        error => error,
+    }
 }
 
 /// Reads the `Idempotency-Key` of a creation. Keys of all creations are stored in one place, since there is
@@ -118,7 +140,7 @@ pub(crate) async fn change_policy(
 ) -> Outcome {
     let bucket = head.bucket()?;
     let body = body.read().await?;
-    let fields = policy_fields(head, &body)?;
+    let fields = Fields::parse(head, &body)?;
     let ignored = fields.check::<PolicyChange>(READ_ONLY)?;
     if fields.text("id").is_some_and(|id| !id.is_empty() && id != bucket.as_str()) {
         return Err(Error::invalid(
@@ -127,10 +149,9 @@ pub(crate) async fn change_policy(
         .into());
     }
     let patch = parse_policy(&fields)?;
-    if patch.strict == Some(true) || server.node.group().is_strict(bucket)? {
-        check_all_known(&ignored)?;
-    }
+
     let answer = if is_new_secret_key(&patch) && server.node.is_admin(&head.credential()?) {
+        let patch = PolicyPatch { is_by_admin: true, ..patch };
         let (request, idempotency_key) =
             (BucketRequest::ReplaceSecretKey(patch.into()), read_idempotency_key(head, &body)?);
         let answer = server.node.group().execute(bucket, request, idempotency_key).await?;
@@ -140,21 +161,6 @@ pub(crate) async fn change_policy(
         server.execute(head, &body, Operation::ChangePolicy(patch.into())).await?
     };
     Ok(with_ignored(from_result(Ok(answer))?, &ignored))
-}
-
-/// Parses the body. Other endpoints ignore `strict` in a query, but here that would silently leave the bucket lenient.
-fn policy_fields(head: &RequestHead, body: &Bytes) -> Result<Fields> {
-    if head.query.flag("strict") {
-        return Err(Error::invalid(
-            "`strict` is a field of the body, so nothing was done: send it as in `curl -d strict=true`",
-        ));
-    }
-    Fields::parse(head, body)
-}
-
-/// Fails if the policy of a strict bucket has an unknown field. Clients send back the fields that they have read.
-fn check_all_known(ignored: &Ignored) -> Result<()> {
-    ignored.rejection(&schema::fields::<BucketInfo>()).map_or(Ok(()), Err)
 }
 
 /// Returns true if nothing else is to change. That much the admin key may do, for an owner who has lost the old key.
@@ -179,18 +185,11 @@ pub(crate) async fn delete(
     }
     let bucket = head.bucket()?;
     if head.query.text("confirm").as_deref() != Some(bucket.as_str()) {
-        // The read makes this node's state current. Other errors than these are left to the deletion, which may be a retry.
-        if let Err(error @ (Error::NoLeader(_) | Error::NotLeader { .. })) =
-            server.node.group().read(bucket).await
-        {
-            return Err(error.into());
-        }
-        if server.node.group().is_strict(bucket)? {
-            return Err(Error::invalid(format!(
-                "the bucket is strict, so nothing was deleted: add `?confirm={bucket}`. {DELETION_ADVICE}"
-            ))
-            .into());
-        }
+        // An empty key gives this request too.
+        return Err(Error::invalid(format!(
+            "nothing was deleted: to delete the bucket, add `?confirm={bucket}`. {DELETION_ADVICE}"
+        ))
+        .into());
     }
     from_result(server.execute(head, &body, Operation::DeleteBucket).await)
 }
@@ -222,6 +221,7 @@ fn describe(bucket: &BucketName, txn: &mut Transaction) -> Result<BucketInfo> {
         email: policy.email.clone(),
         strict: policy.strict.is_some(),
         strict_rules: policy.strict,
+        disabled: policy.is_disabled(),
         has_secret_key: policy.secret_key.is_some(),
         has_write_key: policy.write_key.is_some(),
         has_read_key: policy.read_key.is_some(),
@@ -248,7 +248,10 @@ fn parse_policy(fields: &Fields) -> Result<PolicyPatch> {
         max_bytes: fields.limit("max_bytes")?,
         email: text("email"),
         strict: fields.switch("strict")?,
-        open_writes: fields.switch("open_writes")? == Some(true),
+        open_writes: fields.switch("open_writes")?,
+        open_reads: fields.switch("open_reads")?,
+        disabled: fields.switch("disabled")?,
+        is_by_admin: false,
     })
 }
 
@@ -275,10 +278,10 @@ mod tests {
             drop_previous_signing_key: true,
             ..PolicyPatch::default()
         };
-        let form = "secret_key=s+1&read_key=&default_ttl=60&keep_signing_key=true&x=1&previous_signing_key=";
+        let form = "secret_key=s+1&read_key=&default_ttl=60&keep_signing_key=true&_x=1&previous_signing_key=";
         assert_eq!(patched("application/x-www-form-urlencoded", form).unwrap(), expected);
         let json = r#"{"secret_key":"s 1","read_key":null,"default_ttl":60,"keep_signing_key":true,
-            "x":[1],"previous_signing_key":""}"#;
+            "_x":[1],"previous_signing_key":""}"#;
         assert_eq!(patched("application/json; charset=utf-8", json).unwrap(), expected);
     }
 

@@ -3,7 +3,6 @@
 use axum::response::Response;
 use http::header::HOST;
 use kvdb_core::api::paths;
-use kvdb_node::config::CreateBuckets;
 
 use crate::request::head::RequestHead;
 use crate::response::text;
@@ -12,7 +11,8 @@ use crate::server::state::ServerState;
 pub(crate) fn root(server: &ServerState, head: &RequestHead) -> Response {
     let (url, version, openapi) =
         (base_url(server, head), env!("CARGO_PKG_VERSION"), paths::OPENAPI);
-    let admin = if server.create_buckets == CreateBuckets::Admin { " -u ADMIN_KEY:" } else { "" };
+    let admin =
+        if server.restricts_creation(head) { " -u ADMIN_KEY: -d open_writes=true" } else { "" };
     text(format!(
         "\
 KVdb {version}: a replicated key-value store with Lua scripts.

@@ -20,8 +20,8 @@ pub(crate) async fn mint(
 ) -> Outcome {
     let body = body.read().await?;
     let fields = Fields::parse(head, &body)?;
-    let ignored = fields.check::<NewToken>(&["id", "email"])?;
-    server.check_ignored(head, &ignored)?;
+    let ignored = fields.check::<NewToken>(&[])?;
+
     let operation = Operation::MintToken(parse_request(&fields)?);
     let answer = server.execute(head, &body, operation).await?;
     // The token exists by now, so an error here may not say that nothing was applied.

@@ -52,7 +52,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for Body<'a> {
                     if name != "txn" {
                         let value = fields.next_value::<&RawValue>()?.get().as_bytes();
                         ignored = ignored.and_then(|mut all| {
-                            all.add(&name, value, &["txn"], BESIDE_TXN).map(|()| all)
+                            all.add(&name, value, &["txn"], Others::AllRejected(&[])).map(|()| all)
                         });
                     } else if txn.replace(fields.next_value()?).is_some() {
                         return Err(A::Error::duplicate_field("txn"));
@@ -64,9 +64,6 @@ impl<'de: 'a, 'a> Deserialize<'de> for Body<'a> {
         deserializer.deserialize_map(Object)
     }
 }
-
-/// Clients label their requests with these.
-const BESIDE_TXN: Others = Others::Rejected(&["id", "type", "version"]);
 
 /// The operations as they were sent. The limits are checked while the body is parsed: parsed as a whole, a
 /// large body of nonsense would take many times its size in memory.
@@ -144,7 +141,7 @@ pub(crate) async fn run(
 ) -> Outcome {
     let body = body.read().await?;
     let (steps, ignored) = parse_steps(&body, server.value_bytes_max)?;
-    server.check_ignored(head, &ignored)?;
+
     let (group, key) = (server.node.group(), read_idempotency_key(head, &body)?);
     let lacks_room = is_bulk(head)? && body.len() as u64 > group.known_room_for_copies();
     let kind = |operation, credential| match lacks_room {

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kvdb_core::api::paths::CREDENTIALS;
+
 use kvdb_core::api::schema;
 use kvdb_core::error::{Error, Result};
 use kvdb_core::text::without_bom;
@@ -49,7 +49,7 @@ impl Fields {
         let own = schema::fields::<T>();
         self.check_names(
             &own.iter().map(String::as_str).collect::<Vec<_>>(),
-            Others::Rejected(tolerated),
+            Others::AllRejected(tolerated),
         )
     }
 
@@ -61,12 +61,6 @@ impl Fields {
         for name in
             self.texts.keys().chain(&self.nested).filter(|name| !own.contains(&name.as_str()))
         {
-            // Without its credential a request fails anyway, or did not need it.
-            let others = if CREDENTIALS.contains(&name.as_str()) && !own.is_empty() {
-                Others::Ignored
-            } else {
-                others
-            };
             ignored.add(name, self.text(name).unwrap_or_default().as_bytes(), own, others)?;
         }
         Ok(ignored)
@@ -142,6 +136,12 @@ fn from_json(body: &[u8]) -> Result<Fields> {
     let (mut texts, mut nested) = (BTreeMap::new(), Vec::new());
     for (name, value) in fields {
         let text = match value {
+            // A variable that is not set must not widen a token.
+            Value::Null if name == "prefix" => {
+                return Err(Error::invalid(
+                    "`prefix` is null: name the keys, or leave it out for all keys",
+                ));
+            }
             Value::Null => String::new(),
             Value::String(text) => text,
             Value::Number(number) => number.to_string(),

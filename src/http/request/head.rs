@@ -74,8 +74,7 @@ pub(crate) struct RequestHead {
     pub(crate) principal: OnceLock<Credential>,
     /// Its ID, and the W3C trace that it belongs to.
     pub(crate) cause: TraceContext,
-    /// True if a follower has forwarded it together with its ID, as all but the oldest releases do.
-    pub(crate) has_forwarded_id: bool,
+
     /// The roles that its endpoint accepts.
     pub(crate) roles: &'static [Role],
     /// Times its stages, if the client or the access log wants them.
@@ -98,7 +97,7 @@ impl RequestHead {
         let (raw_query, ticket) = split_ticket(parts.uri.query());
         RequestHead {
             websocket: Handshake::take(&mut parts),
-            has_forwarded_id: origin.hops > 0 && parts.headers.contains_key(REQUEST_ID),
+
             cause: trace_context::take(&mut parts.headers, origin.hops > 0),
             roles: &[],
             trace: None,

@@ -1,10 +1,9 @@
 //! Decides about parameters and fields that an endpoint does not take.
 //!
-//! An unrelated name, such as a cache buster, is ignored and listed in `X-Kvdb-Ignored`. A name that KVdb or a similar store
-//! knows, or a misspelling of one, states an intent: ignoring it would give a wrong result, so it is rejected.
-//! Released programs may send any other name, so these lists must not grow. A strict bucket rejects all unknown names on writes.
+//! A write rejects every such name but a cache buster, because it may be a restriction. A read ignores an unrelated name, and
+//! lists it in `X-Kvdb-Ignored`. It rejects one that KVdb or a similar store knows, or a misspelling of one: ignoring that
+//! would give a wrong result.
 
-use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use http::{HeaderMap, HeaderValue};
@@ -17,8 +16,8 @@ use super::text::is_off;
 
 /// Ignoring these never weakens a request: it is linearizable anyway, and `format` also applies to errors.
 const HARMLESS: [&str; 4] = ["consistency", "min_revision", "format", "values"];
-const CACHE_BUSTERS: [&str; 9] =
-    ["_", "t", "ts", "v", "cb", "nocache", "cachebust", "cachebuster", "rand"];
+const CACHE_BUSTERS: [&str; 8] =
+    ["t", "ts", "v", "cb", "nocache", "cachebust", "cachebuster", "rand"];
 /// The names of other stores and of the command line, with their equivalents.
 const FOREIGN: [(&[&str], &str); 8] = [
     (&["keep_ttl"], "only `kvdb.set` in a script can keep a key's expiry"),
@@ -68,8 +67,8 @@ const FOREIGN: [(&[&str], &str); 8] = [
     (&["idempotency_key"], "send the header Idempotency-Key"),
     (&paths::CREDENTIALS, "send the credential in the header Authorization"),
 ];
-/// Parameters of newer endpoints. Clients of a release may send these names anywhere, so other endpoints keep ignoring them.
-const UNRESERVED: [&str; 26] = [
+/// Parameters that are also common words. A read that does not take one ignores it.
+const UNRESERVED: [&str; 27] = [
     "above",
     "after",
     "attempts",
@@ -87,6 +86,7 @@ const UNRESERVED: [&str; 26] = [
     "level",
     "match",
     "of",
+    "open",
     "partial",
     "per",
     "receipt",
@@ -98,7 +98,7 @@ const UNRESERVED: [&str; 26] = [
     "version",
 ];
 /// The same for fields of request bodies.
-const UNRESERVED_FIELDS: [&str; 2] = ["open_writes", "strict"];
+const UNRESERVED_FIELDS: [&str; 4] = ["disabled", "open_reads", "open_writes", "strict"];
 /// The shortest names in which a typo is recognised. Shorter ones are too close to unrelated words.
 const OWN_TYPO_BYTES_MIN: usize = 5;
 const OTHER_TYPO_BYTES_MIN: usize = 6;
@@ -147,10 +147,8 @@ static KNOWN: LazyLock<Vec<Known>> = LazyLock::new(|| {
 pub(crate) enum Others {
     /// Known ones are rejected, except these, which cannot matter here.
     Rejected(&'static [&'static str]),
-    /// As `Rejected`, and so is a name without a value. For deleting a bucket: `?a:b` is a key that was not encoded.
-    RejectedOrBare,
-    /// All but cache busters are rejected. For deleting by prefix: any filter that is ignored deletes too much.
-    AllRejected,
+    /// For writes: all are rejected but cache busters, and these.
+    AllRejected(&'static [&'static str]),
     /// Only misspellings of its own are rejected: its URL is passed around with all kinds of parameters.
     Ignored,
     /// A script receives them.
@@ -162,8 +160,6 @@ pub(crate) enum Others {
 pub(crate) struct Ignored {
     /// The names as `X-Kvdb-Ignored` lists them.
     listed: Vec<String>,
-    /// Those that a strict bucket rejects.
-    unknown: BTreeSet<String>,
 }
 
 impl Ignored {
@@ -177,20 +173,12 @@ impl Ignored {
     ) -> Result<()> {
         let shown: String = name.chars().take(NAME_CHARS_MAX).collect();
         let is_tolerated = |name: &str| match others {
-            Others::Rejected(tolerated) => tolerated.contains(&name),
-            _ => false,
-        };
-        let is_suspect = match others {
-            Others::RejectedOrBare => {
-                value.is_empty() && !name.bytes().all(|byte| byte.is_ascii_digit())
-            }
-            Others::AllRejected => {
-                !CACHE_BUSTERS.contains(&name)
-                    && !name.starts_with("utm_")
-                    && !HARMLESS.contains(&name)
+            Others::Rejected(tolerated) | Others::AllRejected(tolerated) => {
+                tolerated.contains(&name)
             }
             _ => false,
         };
+
         if !is_tolerated(name) {
             let quoted = shown.escape_debug();
             if let Some(meant) =
@@ -221,36 +209,16 @@ impl Ignored {
                     "`{quoted}` is not supported here, so nothing was done{remedy}"
                 )));
             }
-            if is_suspect && known.is_none() && !name.is_empty() {
-                return Err(Error::invalid(format!(
-                    "`{quoted}` is not known, so nothing was deleted. In a key or prefix, write `?` as %3F and `&` as %26"
-                )));
+            let is_harmless =
+                known.is_some_and(|known| known.name == name) || is_cache_buster(name);
+            if matches!(others, Others::AllRejected(_)) && !is_harmless {
+                return Err(unknown(name, &quoted.to_string(), own));
             }
         }
-        self.note(shown, value);
+        if !shown.is_empty() && self.listed.len() < LISTED_MAX {
+            self.listed.push(paths::encode(shown.as_bytes()).replace(',', "%2C"));
+        }
         Ok(())
-    }
-
-    fn note(&mut self, name: String, value: &[u8]) {
-        if name.is_empty() {
-            return;
-        }
-        if self.listed.len() < LISTED_MAX {
-            self.listed.push(paths::encode(name.as_bytes()).replace(',', "%2C"));
-        }
-        let is_off_flag =
-            is_off(value) && KNOWN.iter().any(|known| known.is_flag && known.name == name);
-        if self.unknown.len() < LISTED_MAX && !HARMLESS.contains(&name.as_str()) && !is_off_flag {
-            self.unknown.insert(name);
-        }
-    }
-
-    /// The error by which a strict bucket rejects a write with these names, unless they are all harmless or `allowed`.
-    pub(crate) fn rejection(&self, allowed: &[String]) -> Option<Error> {
-        let name = self.unknown.iter().find(|name| !allowed.contains(name))?.escape_debug();
-        Some(Error::invalid(format!(
-            "`{name}` is not known here, and the bucket is strict, so nothing was done. Parameters go in the query, conditional writes use the headers If-Match and If-None-Match, and keys expire by `ttl`"
-        )))
     }
 
     /// Adds those names of a body that would have had an effect in the query.
@@ -270,6 +238,28 @@ impl Ignored {
             headers.append(paths::IGNORED, names);
         }
     }
+}
+
+/// A bare number is a timestamp, as in `?1700000000`.
+fn is_cache_buster(name: &str) -> bool {
+    CACHE_BUSTERS.contains(&name)
+        || name.starts_with('_')
+        || name.starts_with("utm_")
+        || name.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.')
+}
+
+/// The error of a write for a name that is like none of KVdb's.
+fn unknown(name: &str, quoted: &str, own: &[&str]) -> Error {
+    let start: String = name.chars().take(NAME_CHARS_MAX).collect();
+    let nearest = own.iter().min_by_key(|own| strsim::osa_distance(&start, own));
+    let known = match nearest {
+        Some(nearest) if own.len() > 1 => {
+            format!("The nearest known name is `{nearest}`, among {}", own.join(", "))
+        }
+        Some(only) => format!("The only known name is `{only}`"),
+        None => "Leave it out".to_owned(),
+    };
+    Error::invalid(format!("`{quoted}` is not known here, so nothing was done. {known}"))
 }
 
 /// Returns true if a name is `dry_run`, however it is spelled.

@@ -1,7 +1,8 @@
 //! Finds the app that a request is for: by its bound host, or by a path under `/~BUCKET`.
 
-use http::header::HOST;
+use http::header::{FORWARDED, HOST, ORIGIN};
 use http::{HeaderName, HeaderValue, Uri};
+use kvdb_core::api::address::is_loopback;
 use kvdb_core::error::{Error, Missing, Result};
 use kvdb_core::kv::app::normalize_path;
 use kvdb_core::kv::{BucketId, BucketName, Get, HostName, hosts};
@@ -109,4 +110,16 @@ pub(crate) fn origin_of(scheme: &str, headers: &http::HeaderMap) -> Option<Strin
 /// The host of a node's URL, if it could be bound.
 pub(crate) fn host_of_url(url: &str) -> Option<HostName> {
     HostName::of_header(url.parse::<Uri>().ok()?.host()?)
+}
+
+/// Returns true if a request comes from this machine: through no proxy, and from no other site's page. Such a page can
+/// also have its own name resolve to loopback, which shows in `Host`.
+pub(crate) fn is_local(remote_addr: &str, headers: &http::HeaderMap) -> bool {
+    let names_loopback = |value: &HeaderValue| {
+        Uri::try_from(value.as_bytes()).is_ok_and(|uri| uri.host().is_some_and(is_loopback))
+    };
+    is_loopback(remote_addr)
+        && [HOST, ORIGIN].iter().flat_map(|name| headers.get_all(name)).all(names_loopback)
+        && !headers.contains_key(FORWARDED)
+        && !headers.contains_key("x-forwarded-for")
 }

@@ -4,6 +4,7 @@ pub(super) mod consistency;
 pub(super) mod etag;
 pub(super) mod failure;
 pub(super) mod format;
+pub(crate) mod sandbox;
 
 use axum::body::Body;
 use axum::response::Response;

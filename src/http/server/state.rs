@@ -18,7 +18,7 @@ use super::incoming::Incoming;
 use super::rate::Rates;
 use crate::request::head::RequestHead;
 use crate::request::idempotency::read_idempotency_key;
-use crate::request::names::Ignored;
+use crate::request::site::is_local;
 
 /// The name of a caller's credential; `None` if it is not valid.
 pub(crate) type Identity = Result<Option<String>>;
@@ -27,7 +27,8 @@ pub(crate) type Identity = Result<Option<String>>;
 pub(crate) struct ServerState {
     pub(crate) node: Node,
     pub(crate) value_bytes_max: usize,
-    pub(crate) create_buckets: CreateBuckets,
+    /// `Local` only if no other machine can reach this node.
+    create_buckets: CreateBuckets,
     /// Time to live, in seconds, of keys in a new bucket whose creator sets none.
     pub(crate) default_ttl: u64,
     pub(crate) idempotency_seconds: u64,
@@ -88,7 +89,10 @@ impl ServerState {
         ServerState {
             node,
             value_bytes_max: config.value_bytes_max,
-            create_buckets: config.create_buckets,
+            create_buckets: match config.create_buckets {
+                CreateBuckets::Local if !config.is_local() => CreateBuckets::Admin,
+                chosen => chosen,
+            },
             default_ttl: config.default_ttl,
             idempotency_seconds: config.idempotency_seconds,
             script_routing: config.script_routing,
@@ -118,13 +122,12 @@ impl ServerState {
         self.node.group().execute(bucket, request, idempotency_key).await
     }
 
-    /// Rejects a write to a strict bucket that has unknown parameters or fields. Each node's own state decides, so that other
-    /// buckets pay no round trip for a cache buster.
-    pub(crate) fn check_ignored(&self, head: &RequestHead, ignored: &Ignored) -> Result<()> {
-        let Some(rejection) = ignored.rejection(&[]) else { return Ok(()) };
-        match head.bucket() {
-            Ok(bucket) if self.node.group().is_strict(bucket)? => Err(rejection),
-            _ => Ok(()),
+    /// Returns true if this caller needs the admin key to create a bucket.
+    pub(crate) fn restricts_creation(&self, head: &RequestHead) -> bool {
+        match self.create_buckets {
+            CreateBuckets::Local => !is_local(&head.origin.remote_addr, &head.headers),
+            CreateBuckets::Open => false,
+            CreateBuckets::Admin => true,
         }
     }
 

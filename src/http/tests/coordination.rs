@@ -183,10 +183,10 @@ async fn mistakes_are_reported_with_their_reasons() {
         let request = format!("GET /-/buckets/b/{}", path.replace("NAME", &"n".repeat(129)));
         assert_eq!(edge.send(&request, &[apps::OWNER], "").await.status, 400, "{path}");
     }
-    let reply = edge
-        .send("POST /-/buckets/b/limits/n?limit=9&per=9", &[FORM, apps::OWNER], "cost=9&x")
-        .await;
-    assert_eq!(reply.headers["x-kvdb-ignored"], "cost");
+    let reply =
+        edge.send("POST /-/buckets/b/limits/n?limit=9&per=9", &[FORM, apps::OWNER], "cost=9").await;
+    assert!(reply.status == 400 && reply.body.contains("in the body, `cost`"), "{}", reply.brief());
+    edge.as_owner("POST /-/buckets/b/limits/n?limit=9&per=9", "").await;
     assert_eq!(edge.coordinate("limits/n/reset?per=9", "", "").await.1, json!({"reset": true}));
 }
 

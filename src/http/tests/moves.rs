@@ -131,6 +131,7 @@ async fn no_endpoint_serves_a_bucket_in_any_other_state() {
 async fn the_public_status_names_only_a_bucket_that_needs_a_key() {
     let steps = Steps::start().await;
     let status = async || steps.edge.request("GET /-/cluster").await.body;
+    steps.edge.send("PATCH /b", &[FORM, apps::OWNER], "open_writes=true").await;
     steps.run(Step::Close(steps.of.clone())).await;
     assert!(status().await.contains("kvdb bucket move NAME --to http://127.0.0.1:1"));
     steps.run(Step::Reopen(steps.of.clone())).await;

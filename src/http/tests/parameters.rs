@@ -24,8 +24,9 @@ const INTENTS: [&str; 9] = [
     "dryRun",
     "prefx",
 ];
-const UNRELATED: [&str; 28] = [
+const UNRELATED: [&str; 29] = [
     "above",
+    "open",
     "backoff",
     "client",
     "error",
@@ -54,13 +55,12 @@ const UNRELATED: [&str; 28] = [
     "partial",
     "default_rules",
 ];
-/// The unrelated names that even the deletion of a prefix ignores.
+/// The unrelated names that even a write ignores.
 const ALWAYS_IGNORED: [&str; 4] = ["_", "t", "v", "utm_source"];
 
-/// These act only on later changes, on an unhealthy cluster, on a strict bucket, or on jobs that have run.
-const NO_EFFECT_HERE: [(&str, &str); 8] = [
+/// These act only on later changes, on an unhealthy cluster,  or on jobs that have run.
+const NO_EFFECT_HERE: [(&str, &str); 7] = [
     ("nackInQueue", "error"),
-    ("deleteBucket", "confirm"),
     ("watchKeys", "prefix"),
     ("ready", "writes"),
     ("live", "raft"),
@@ -74,8 +74,6 @@ fn is_harmless(endpoint: &str, name: &str) -> bool {
     match endpoint {
         _ if ["consistency", "min_revision", "format", "values"].contains(&name) => true,
         "getKey" | "index" | "live" | "ready" | "metrics" => true,
-        "setKey" | "setKeyByPost" | "count" => ["source", "from", "id"].contains(&name),
-        "deleteKey" => ["source", "ttl", "TTL", "id"].contains(&name),
         "scriptMetrics" => name == "failures",
         _ => false,
     }
@@ -121,7 +119,7 @@ impl Fixture {
             return;
         }
         let edge = &self.edge;
-        edge.send("DELETE /b/", &[OWNER], "").await;
+        edge.send("DELETE /b/?confirm=b", &[OWNER], "").await;
         edge.bucket("id=b&secret_key=s&signing_key=g").await;
         edge.send("POST /b", &[OWNER], r#"{"txn":[{"incr":"ka"},{"incr":"kb"}]}"#).await;
         let source = "print(1) kvdb.print(kvdb.json.encode(kvdb.var))";
@@ -198,6 +196,7 @@ impl Fixture {
             "rotateKey" => (String::new(), "replace=secret&with=s&overlap=9"),
             "rollBackScript" => (format!("rollback={}", self.version), ""),
             "showPolicy" => ("policy".to_owned(), ""),
+            "deleteBucket" if !extra.starts_with("confirm=") => ("confirm=b".to_owned(), ""),
             "deletePrefix" if extra.starts_with("prefix=") => (String::new(), ""),
             "countPrefix" if extra.starts_with("prefix=") => ("dry_run".to_owned(), ""),
             "deletePrefix" => ("prefix=k".to_owned(), ""),
@@ -326,8 +325,9 @@ async fn cross(every: usize) {
             } else if endpoint.others == Others::Passed {
                 seen.body.contains(name) || (name == "dry_run" && is_rejected)
             } else if UNRELATED.contains(&name) {
-                let is_strict = endpoint.id.ends_with("Prefix") && !ALWAYS_IGNORED.contains(&name);
-                if is_strict { is_rejected } else { is_ignored }
+                let is_write = endpoint.method != http::Method::GET
+                    && endpoint.runs != crate::endpoints::model::Runs::Replica;
+                if is_write && !ALWAYS_IGNORED.contains(&name) { is_rejected } else { is_ignored }
             } else {
                 is_rejected
                     || (is_ignored && is_harmless(endpoint.id, name))

@@ -103,3 +103,49 @@ async fn an_expiry_is_set_and_removed() {
     assert!(bucket.expire("k", None).await.unwrap());
     assert_eq!(expiry().await, None);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_retries_a_job_whose_last_finishing_script_was_refused() {
+    let (edge, bucket) = strict_bucket().await;
+    let finish = "if kvdb.var.status ~= '200' then kvdb.abort(tonumber(kvdb.var.status)) end";
+    edge.send("PUT /b/scripts/finish", &[], finish).await;
+    // Each job names the steps of its first attempt.
+    let jobs =
+        [("503", 2), ("409", 2), ("200 503", 2), ("503 200", 1), ("503 ack", 1), ("unrelated", 1)];
+    let (queue, runs, stop) = (bucket.queue("q"), Mutex::new(Vec::new()), Notify::new());
+    for (steps, _) in jobs {
+        queue.push(steps).await.unwrap();
+    }
+    let handler = |job: Job| {
+        let (bucket, steps) = (bucket.clone(), String::from_utf8(job.payload.to_vec()).unwrap());
+        runs.lock().push(steps.clone());
+        if runs.lock().len() == jobs.iter().map(|(_, runs)| runs).sum::<usize>() {
+            stop.notify_one();
+        }
+        async move {
+            for step in steps.split(' ').filter(|_| job.attempt == 1) {
+                match step {
+                    "ack" => bucket.queue("q").ack(&job.receipt).await?,
+                    "unrelated" => drop(bucket.run("finish", &[("status", "503")]).await?),
+                    status => drop(
+                        bucket
+                            .run("finish", &[("status", status), ("receipt", &job.receipt)])
+                            .await?,
+                    ),
+                }
+            }
+            Ok::<_, kvdb_client::ClientError>(())
+        }
+    };
+    let options = WorkOptions { backoff: Duration::ZERO, ..WorkOptions::default() };
+    let work = queue.work(&options, stop.notified(), handler);
+    tokio::time::timeout(Duration::from_secs(60), work)
+        .await
+        .expect("a refused job was lost")
+        .unwrap();
+    assert_eq!(
+        jobs.map(|(steps, _)| (steps, runs.lock().iter().filter(|own| *own == steps).count())),
+        jobs
+    );
+    assert_eq!(edge.request("GET /b/").await.body, "");
+}

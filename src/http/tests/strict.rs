@@ -17,67 +17,6 @@ impl HttpLayer {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_a_strict_bucket_rejects_unknown_names_on_writes() {
-    let edge = HttpLayer::private(Environment::default()).await;
-    for (line, body) in [
-        ("PUT /b/k?not_exists", "1"),
-        ("PUT /b/k?pxat=1900000000000", "1"),
-        ("PUT /b/k?strict=1&confirm=1", "1"),
-        ("PATCH /b/k?max=5", "1"),
-        ("DELETE /b/k?ifeq=other", ""),
-        ("DELETE /b/k", "ifeq=other"),
-        ("POST /b", r#"{"txn":[{"delete":"k"}],"compare":[]}"#),
-        ("PATCH /b", "quota=5"),
-        ("PUT /b/scripts/s?owner", "kvdb.say(1)"),
-        ("POST /-/buckets/b/queues/q/push?priority=1", "job"),
-        ("DELETE /b/", ""),
-    ] {
-        assert_eq!(edge.change_policy("strict=true").await, 200);
-        let rejected = edge.send(line, &[OWNER, FORM], body).await;
-        assert!(
-            rejected.status == 400 && rejected.body.contains("strict"),
-            "{line}: {}",
-            rejected.brief()
-        );
-        assert_eq!(rejected.header("x-kvdb-applied"), "no");
-        edge.as_owner("GET /b/?_=1", "").await;
-        edge.as_owner("DELETE /-/buckets/b/keys?prefix=x&dry_run=false", "").await;
-        assert_eq!(edge.change_policy("strict=false&revision=1").await, 200);
-        let accepted = edge.send(line, &[OWNER, FORM], body).await;
-        assert!(accepted.status < 300, "{line}: {}", accepted.brief());
-    }
-    edge.bucket("id=b&strict=true").await;
-    assert_eq!(edge.request("DELETE /b/?confirm=c").await.status, 400);
-    assert_eq!(edge.request("DELETE /b/?confirm=b").await.status, 200);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn open_writes_must_be_confirmed() {
-    let edge = HttpLayer::private(Environment::default()).await;
-    for form in [
-        "strict=true&secret_key=s",
-        "strict=true&secret_key=",
-        "strict=ture",
-        "strict=true&owner=s",
-    ] {
-        assert_eq!(edge.send("POST /", &[FORM], form).await.status, 400, "{form}");
-    }
-    for line in ["POST /?strict=true", "PATCH /b?strict"] {
-        assert_eq!(edge.send(line, &[OWNER], "").await.status, 400, "{line}");
-    }
-    for (form, status) in [
-        ("strict=true", 200),
-        ("write_key=", 400),
-        ("write_key=&open_writes=true", 200),
-        ("max_keys=5", 200),
-        ("strict=false", 200),
-        ("strict=true", 400),
-    ] {
-        assert_eq!(edge.change_policy(form).await, status, "{form}");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_push_undoes_only_its_own_setting() {
     let edge = HttpLayer::private(Environment::default()).await;
     for by_owner in [false, true] {
@@ -186,18 +125,4 @@ async fn an_expiry_changes_without_its_value() {
             ("v", "image/png", expiry)
         );
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn an_old_command_is_told_to_upgrade_for_a_strict_export() {
-    let edge = HttpLayer::private(Environment::default()).await;
-    assert_eq!(edge.change_policy("strict=true&write_key=w").await, 200);
-    let headers = [OWNER, ("accept", "application/json"), ("user-agent", "kvdb/0.6.0")];
-    assert!(
-        edge.send("GET /b/?export", &headers[..2], "")
-            .await
-            .body
-            .contains("upgrade the `kvdb` command")
-    );
-    assert!(edge.send("GET /b/?export", &headers, "").await.body.starts_with(r#"{"export":5"#));
 }

@@ -102,7 +102,7 @@ async fn a_watch_sends_changes_with_a_commit_after_each_command() {
 #[tokio::test(flavor = "multi_thread")]
 async fn wrong_watches_are_refused() {
     let edge = HttpLayer::start(Options::default()).await;
-    edge.bucket("id=b&read_key=r").await;
+    edge.bucket("id=b&read_key=r&open_writes=true").await;
     for (line, status) in [
         ("HEAD /b/?watch&key=r", 400),
         ("GET /b/?watch&key=r&since=x", 400),

@@ -2,7 +2,7 @@
 //!
 //! Each mistake is one line that names the flag and says what to write instead.
 
-use std::path::Path;
+use std::path::{Component, Path, PathBuf};
 
 use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::limits::{TRANSACTION_BYTES_MAX, TTL_SECONDS_MAX};
@@ -31,41 +31,18 @@ const LOG_BYTES_MIN: u64 = 1 << 20;
 /// Minimum of `script-memory-bytes`: a script cannot start with less.
 const SCRIPT_MEMORY_MIN: u64 = 1 << 20;
 
-impl Options {
-    /// Lists the options that are valid, but do not give the protection that they suggest.
-    pub fn cautions(&self) -> Vec<&'static str> {
-        let absolute = |path: &Path| std::path::absolute(path).ok();
-        let store = self
-            .backup_to
-            .as_ref()
-            .filter(|store| !store.contains("://"))
-            .and_then(|store| absolute(store.as_ref()));
-        let data = self.data.as_deref().and_then(absolute);
-        let cautions = [
-            (
-                self.state_memory_bytes
-                    .zip(available_memory())
-                    .is_some_and(|(state, all)| state as u64 >= all),
-                "--state-memory-bytes exceeds the memory of this machine or cgroup: the node may be killed as its cache fills",
-            ),
-            (
-                self.tls == Some(TlsMode::Require) && self.tls_cert.is_none(),
-                "--tls require has no effect without --tls-cert: clients use plain HTTP",
-            ),
-            (
-                self.peer_tls == Some(TlsMode::Require) && self.peer_tls_ca.is_none(),
-                "--peer-tls require has no effect without --peer-tls-ca: traffic between nodes is not encrypted",
-            ),
-            (
-                store.zip(data).is_some_and(|(store, data)| store.starts_with(data)),
-                "--backup-to is inside --data: the backup will be lost together with the data",
-            ),
-        ];
-        cautions.into_iter().filter_map(|(applies, text)| applies.then_some(text)).collect()
-    }
-}
-
 impl Config {
+    /// Warns of a valid option that may get the node killed.
+    pub fn caution(&self) -> Option<&'static str> {
+        let exceeds = self
+            .state_memory_bytes
+            .zip(available_memory())
+            .is_some_and(|(state, all)| state as u64 >= all);
+        exceeds.then_some(
+            "--state-memory-bytes exceeds the memory of this machine or cgroup: the node may be killed as its cache fills",
+        )
+    }
+
     /// Merges the flags (and the environment) with the file and checks the result. An error lists all
     /// mistakes, one per line.
     pub fn settle(flags: Options, file: Options) -> Result<Self> {
@@ -92,6 +69,10 @@ impl Config {
         self.check_limits(&mut mistakes);
         if self.data.as_ref().is_none_or(|data| data.as_os_str().is_empty()) {
             mistakes.push("--data is missing: name the directory to keep data in".to_owned());
+        } else if self.backup_to.as_ref().is_some_and(|store| {
+            !store.contains("://") && resolved(store.as_ref()).starts_with(resolved(self.data()))
+        }) {
+            mistakes.push("--backup-to is inside --data, so both would be lost together: choose another place".to_owned());
         }
         if let Err(error) = tracing_subscriber::EnvFilter::try_new(&self.log) {
             mistakes.push(format!("--log `{}`: {error}", self.log));
@@ -219,11 +200,19 @@ impl Config {
         let peer_ca = self.peer_tls_ca.is_some();
         let url = self.advertise.as_deref().unwrap_or_default();
         for (is_wrong, mistake) in [
+            (
+                self.tls == Some(TlsMode::Require) && !cert,
+                "--tls require needs --tls-cert: set that, or remove the option",
+            ),
+            (
+                self.peer_tls == Some(TlsMode::Require) && !peer_ca,
+                "--peer-tls require needs --peer-tls-ca: set that, or remove the option",
+            ),
             (cert && !key, "--tls-cert needs --tls-key"),
             (key && !cert, "--tls-key needs --tls-cert"),
             (self.tls_client_ca.is_some() && !cert, "--tls-client-ca needs --tls-cert"),
             (
-                self.tls == TlsMode::Allow && self.tls_client_ca.is_some(),
+                self.tls == Some(TlsMode::Allow) && self.tls_client_ca.is_some(),
                 "--tls allow lets clients in without a certificate: leave --tls-client-ca out until you require TLS",
             ),
             (peer_cert && !peer_key, "--peer-tls-cert needs --peer-tls-key"),
@@ -290,6 +279,18 @@ impl Config {
             check("--snapshot-bytes-per-second", pace, SNAPSHOT_PACE_MIN, u64::MAX);
         }
     }
+}
+
+/// Follows the links and `..` of a path whose end need not exist yet.
+fn resolved(path: &Path) -> PathBuf {
+    let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    absolute.components().fold(PathBuf::new(), |mut path, part| {
+        match part {
+            Component::ParentDir => _ = path.pop(),
+            part => path.push(part),
+        }
+        path.canonicalize().unwrap_or(path)
+    })
 }
 
 /// Accepts the usual spellings in a log filter. An empty one would log nothing.

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ipnet::IpNet;
+use kvdb_core::api::address::is_loopback;
 use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::limits::VALUE_BYTES_MAX;
 use kvdb_replica::tls::{Files, Keys};
@@ -126,6 +127,10 @@ table! {
         previous_admin_key: Secret, "KVDB_PREVIOUS_ADMIN_KEY", "KEY";
         /// Time at which `previous-admin-key` stops working, as in 2027-01-31T18:00:00Z. Required with it.
         previous_admin_key_until: String, "KVDB_PREVIOUS_ADMIN_KEY_UNTIL", "TIME";
+        /// Makes TLS mandatory or optional for clients. Default: mandatory if there is a `tls-cert`.
+        tls: TlsMode, "KVDB_TLS", "HOW";
+        /// Makes TLS mandatory or optional between nodes. Default: mandatory if there is a `peer-tls-ca`.
+        peer_tls: TlsMode, "KVDB_PEER_TLS", "HOW";
         /// Addresses or networks of reverse proxies, separated by commas, as in `10.0.0.5,10.1.0.0/16`. Their
         /// X-Forwarded-For gives scripts, rate limits and the audit log the client's address. Default: none, the
         /// header is ignored.
@@ -184,12 +189,9 @@ table! {
         listen: String = "127.0.0.1:7400".to_owned(), "KVDB_LISTEN", "ADDR";
         /// Address on which this node serves the other nodes. Default: 127.0.0.1:7401.
         peer_listen: String = "127.0.0.1:7401".to_owned(), "KVDB_PEER_LISTEN", "ADDR";
-        /// Makes TLS mandatory or optional for clients, if there is a `tls-cert`. Default: require.
-        tls: TlsMode = TlsMode::Require, "KVDB_TLS", "HOW";
-        /// Makes TLS mandatory or optional between nodes, if there is a `peer-tls-ca`. Default: require.
-        peer_tls: TlsMode = TlsMode::Require, "KVDB_PEER_TLS", "HOW";
-        /// Clients that may create buckets. Default: open.
-        create_buckets: CreateBuckets = CreateBuckets::Open, "KVDB_CREATE_BUCKETS", "WHO";
+
+        /// Clients that may create buckets. Default: local.
+        create_buckets: CreateBuckets = CreateBuckets::Local, "KVDB_CREATE_BUCKETS", "WHO";
         /// Time to live of the keys in a new bucket, in seconds, unless its creator chooses another;
         /// 0: keys do not expire. Default: 0.
         default_ttl: u64 = 0, "KVDB_DEFAULT_TTL", "SECONDS";
@@ -344,7 +346,7 @@ impl Config {
             return Ok(None);
         };
         let files = Files { cert, key, ca: self.tls_client_ca.clone() };
-        Keys::for_clients(files, self.tls == TlsMode::Allow).map(Some)
+        Keys::for_clients(files, self.tls == Some(TlsMode::Allow)).map(Some)
     }
 
     /// Reads the certificate for the other nodes, if this node speaks TLS to them.
@@ -355,7 +357,7 @@ impl Config {
             return Ok(None);
         };
         let files = Files { cert, key, ca: Some(ca) };
-        Keys::for_peers(files, node_id, self.peer_tls == TlsMode::Allow).map(Some)
+        Keys::for_peers(files, node_id, self.peer_tls == Some(TlsMode::Allow)).map(Some)
     }
 
     /// The networks of the trusted proxies.
@@ -377,6 +379,12 @@ impl Config {
         self.trusted_proxies.iter().flat_map(|list| &list.0).map(parse).collect()
     }
 
+    /// Returns true if only this machine can reach the port for clients.
+    pub fn is_local(&self) -> bool {
+        self.listen.rsplit_once(':').is_some_and(|(host, _)| is_loopback(host))
+            && self.trusted_proxies().is_ok_and(|proxies| proxies.is_empty())
+    }
+
     /// The addresses to which jobs may send.
     pub fn outbound_allow(&self) -> Result<Allowed> {
         Allowed::parse(self.outbound_allow.as_ref().map_or(&[], |list| &list.0))
@@ -389,7 +397,7 @@ impl Config {
 
     /// Returns true if clients cannot speak plain HTTP.
     pub(super) fn requires_tls(&self) -> bool {
-        self.tls_cert.is_some() && self.tls == TlsMode::Require
+        self.tls_cert.is_some() && self.tls != Some(TlsMode::Allow)
     }
 
     /// The address at which the other nodes reach this node.

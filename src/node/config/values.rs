@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum CreateBuckets {
+    /// Local clients of a node that listens only on loopback and trusts no proxy. Others need the admin key.
+    Local,
     /// Every client.
     Open,
     /// Clients that send the admin key.

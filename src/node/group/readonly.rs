@@ -13,8 +13,8 @@ use kvdb_core::error::{Error, Failure, Result};
 use kvdb_core::kv::app::cache_rules;
 use kvdb_core::kv::jobs::{Job, JobId, JobInfo, JobSpec, references};
 use kvdb_core::kv::{
-    App, BucketId, BucketName, Credential, Grant, LineCost, Policy, Record, Response, Role, Row,
-    Script, ScriptMode, ScriptName, Secrets, Table, Transaction, grant, store,
+    App, BucketId, BucketName, Credential, Grant, LineCost, Record, Response, Role, Row, Script,
+    ScriptMode, ScriptName, Secrets, Table, Transaction, grant, store,
 };
 use kvdb_engine::eval::{CallResult, Caller, Firing, LogKind, Logged, Origin, prepare};
 use kvdb_engine::script::{
@@ -102,14 +102,6 @@ impl Group {
             Some(id) => Ok(store::named(&state, id, Table::Readonly, name.as_str())?.is_some()),
             None => Ok(false),
         }
-    }
-
-    /// Returns true if a bucket is strict in this node's state.
-    pub fn is_strict(&self, bucket: &BucketName) -> Result<bool> {
-        let state = self.0.state.latest();
-        let Some(id) = store::bucket_id(&state, bucket)? else { return Ok(false) };
-        store::named(&state, id, Table::Policy, "")?
-            .map_or(Ok(false), |row| Ok(Policy::decode(&row)?.strict.is_some()))
     }
 
     /// Runs a read-only script on a view. Returns `None` if the script is not read-only there, and the view's age if it

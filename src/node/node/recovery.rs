@@ -102,10 +102,10 @@ async fn reject_newer_backup(config: &Config, cluster: &str, last: u64) -> Resul
              --ignore-backup"
         ))),
         Ok(_) => Ok(()),
-        Err(error) => {
-            tracing::warn!(%error, "the backup could not be compared with this node, and may have later writes");
-            Ok(())
-        }
+        Err(error) => Err(Error::Conflict(format!(
+            "the backup cannot be read, and may have later writes than this node: {error}. Make it readable, or continue without \
+             it by --ignore-backup"
+        ))),
     }
 }
 

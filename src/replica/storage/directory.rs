@@ -1,7 +1,8 @@
 //! The data directory: its layout, its lock, and the node that it belongs to.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
 use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use kvdb_rows::encoding;
@@ -39,6 +40,16 @@ pub struct Identity {
     pub cluster_version: u32,
 }
 
+/// The group keeps its access, which Kubernetes uses for volumes. A sticky directory, such as `/tmp`, is shared on purpose.
+fn close_to_others(path: &Path) -> io::Result<()> {
+    const OTHERS: u32 = 0o007;
+    const STICKY: u32 = 0o1000;
+    match fs::metadata(path)?.permissions().mode() {
+        mode if mode & OTHERS == 0 || mode & STICKY != 0 => Ok(()),
+        mode => fs::set_permissions(path, Permissions::from_mode(mode & !OTHERS)),
+    }
+}
+
 fn first_version() -> u32 {
     FIRST
 }
@@ -59,7 +70,8 @@ impl DataDir {
             Error::Io(format!("cannot write to the data directory {path}: {error}"))
         };
         if !root.exists() {
-            fs::create_dir_all(root).map_err(unwritable)?;
+            root.parent().map_or(Ok(()), fs::create_dir_all).map_err(unwritable)?;
+            DirBuilder::new().recursive(true).mode(0o700).create(root).map_err(unwritable)?;
             sync_parent(root)?;
         }
         let lock = File::create(root.join("LOCK")).map_err(unwritable)?;
@@ -84,6 +96,17 @@ impl DataDir {
         }
         fs::create_dir_all(dir.log())?;
         fs::create_dir_all(dir.state())?;
+        for path in [
+            dir.root.clone(),
+            dir.log(),
+            dir.state(),
+            dir.snapshots(),
+            dir.incoming(),
+            dir.unfinished_base(),
+        ] {
+            // It fails for a volume of another user. Then the directories within protect the data.
+            drop(close_to_others(&path));
+        }
         Ok(dir)
     }
 
@@ -258,6 +281,30 @@ mod tests {
     fn identity() -> Identity {
         let (instance, cluster_id) = ("i".into(), None);
         Identity { node_id: 7, instance, cluster_id, founding: false, cluster_version: FIRST }
+    }
+
+    #[test]
+    fn other_users_cannot_enter_the_data() {
+        let parent = tempfile::tempdir().unwrap();
+        let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o7777;
+        for (before, after) in
+            [(None, 0o700), (Some(0o755), 0o750), (Some(0o2775), 0o2770), (Some(0o1777), 0o1777)]
+        {
+            let root = parent.path().join(format!("{after:o}/data"));
+            if let Some(before) = before {
+                fs::create_dir_all(root.join("state")).unwrap();
+                fs::set_permissions(&root, Permissions::from_mode(before)).unwrap();
+            }
+            let dir = DataDir::open(&root).unwrap();
+            assert_eq!(mode(&root), after);
+            assert!(
+                [dir.log(), dir.state(), dir.snapshots(), dir.incoming()].iter().all(|path| mode(
+                    path
+                )
+                    & 0o7
+                    == 0)
+            );
+        }
     }
 
     /// Binaries of version 1 read layout 3 only, whatever else the file holds.

@@ -169,7 +169,7 @@ impl Row {
         Row::node(0)
     }
 
-    /// The directory's row for a deleted bucket that was ahead of the log.  The directory has no policy, so it uses that table.
+    /// The directory's row for a deleted bucket that was ahead of the log. The directory has no policy, so it uses that table.
     pub fn last_revision(bucket: &str) -> Self {
         Row::named(Table::Policy, bucket)
     }

@@ -4,7 +4,8 @@ use std::path::Path;
 
 use cluster_tests::lab::Delays;
 use cluster_tests::launch::Launch;
-use cluster_tests::process::{binary, released_binary};
+use cluster_tests::process::binary;
+use cluster_tests::tools::released_binary;
 
 use super::kvdb::KvdbCluster;
 use super::{DatabaseCluster as _, Dataset};

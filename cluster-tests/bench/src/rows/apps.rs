@@ -67,7 +67,7 @@ fn load(plan: &Plan, urls: &[String], seed: u64, is_transfer: bool) -> Result<Re
 fn deploy(testbed: &Testbed, name: &str, nodes: u64, app: &Value) -> Result<KvdbCluster, String> {
     let ours = testbed.start_kvdb(name, &Launch::of(nodes))?;
     testbed.runtime.block_on(async {
-        ours.cluster.create_bucket(1, APP, "secret_key=s").await;
+        ours.cluster.create_bucket(1, APP, "secret_key=s&open_writes=true").await;
         let url = ours.cluster.at(1, &format!("/-/buckets/{APP}/app"));
         ours.cluster.http.put(url, app.to_string()).bearer("s").expect(200).await;
     });

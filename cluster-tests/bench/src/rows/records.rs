@@ -100,7 +100,11 @@ pub(super) fn create(
     bucket: &str,
     indexes: &[&str],
 ) -> Result<(), String> {
-    testbed.runtime.block_on(ours.cluster.create_bucket(1, bucket, "secret_key=s"));
+    testbed.runtime.block_on(ours.cluster.create_bucket(
+        1,
+        bucket,
+        "secret_key=s&open_writes=true",
+    ));
     let create = |index: &&str| {
         command(
             ours,

@@ -3,7 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use cluster_tests::launch::Launch;
-use cluster_tests::process::{self, released_binary};
+use cluster_tests::process;
+use cluster_tests::tools::released_binary;
 use kvdb::bench::Plan;
 
 use super::rates::check_accounts;

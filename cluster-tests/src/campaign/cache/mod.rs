@@ -49,7 +49,9 @@ struct Shared {
 
 impl CachedReads {
     pub(super) async fn start(cluster: &Cluster, node: u64, seed: u64) -> Result<Self, String> {
-        cluster.create_bucket(node, CACHE, &format!("secret_key={SECRET_KEY}")).await;
+        cluster
+            .create_bucket(node, CACHE, &format!("secret_key={SECRET_KEY}&open_writes=true"))
+            .await;
         succeed(cluster.http.put(cluster.at(node, APP_PATH), app(0)).bearer(SECRET_KEY)).await?;
         let binding = json!({"bucket": CACHE}).to_string();
         cluster.admin("PUT", node, &format!("/-/hosts/{HOST}"), &binding).await;

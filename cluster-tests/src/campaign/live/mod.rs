@@ -106,7 +106,7 @@ impl LiveQueries {
 }
 
 async fn set_up(cluster: &Cluster, node: u64) -> Result<(), String> {
-    cluster.create_bucket(node, LIVE, &format!("secret_key={SECRET_KEY}")).await;
+    cluster.create_bucket(node, LIVE, &format!("secret_key={SECRET_KEY}&open_writes=true")).await;
     let put = |path: &str, body: serde_json::Value| {
         let url = cluster.at(node, &format!("/-/buckets/{LIVE}/{path}"));
         succeed(cluster.http.put(url, body.to_string()).bearer(SECRET_KEY))

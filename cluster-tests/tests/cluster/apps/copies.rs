@@ -62,6 +62,10 @@ async fn restores_and_imports_have_the_app() {
         let (bucket, key) = (words[1], words.last().unwrap());
         assert!(output.stderr.contains("`kvdb secret set`: KEY"), "{output:?}");
         assert!(shop.ok(&format!("push {bucket} app --key {key}")).stderr.contains("no changes"));
+        if bucket == "restored" {
+            shop.request("GET /~restored/%C3%A9.html").expect(403).await;
+            shop.ok(&format!("bucket change restored --enable --key {key}"));
+        }
         assert_eq!(
             shop.request(&format!("GET /~{bucket}/%C3%A9.html")).expect(200).await.text(),
             "page"

@@ -110,7 +110,7 @@ async fn mistakes_name_the_file_and_risks_need_consent() {
         scripts.lines().map(|line| line.split(' ').next().unwrap()).collect::<Vec<_>>(),
         ["api", "single"]
     );
-    shop.ok("bucket create --id half --secret-key s --write-key w");
+    shop.ok("bucket create --id half --secret-key s --write-key w --open-reads");
     shop.fails("push half app", "forge sessions");
 }
 

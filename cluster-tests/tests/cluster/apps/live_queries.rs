@@ -215,7 +215,7 @@ async fn a_logout_an_expiry_and_a_revocation_end_only_their_streams_timed() {
     shop.set("note", "more").await;
     assert_eq!(expiring.next().await, "more");
     assert!(expiring.next().await.starts_with("end response 401"));
-    shop.request("DELETE /shop/").bearer("s").must(TIMEOUT).await;
+    shop.request("DELETE /shop/?confirm=shop").bearer("s").must(TIMEOUT).await;
     assert!(narrow.next().await.starts_with("end response 404"));
 }
 

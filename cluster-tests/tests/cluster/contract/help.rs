@@ -68,7 +68,8 @@ impl Help {
             default: between(&text, "[default: ", "]").map(str::to_owned),
             values: values.filter_map(|line| Some(line.split(':').next()?.to_owned())).collect(),
         };
-        self.options.insert(name.to_owned(), flag);
+        // A switch may gain an optional value, as in `--strict[=<BOOL>]`.
+        self.options.insert(name.split('[').next().unwrap_or(name).to_owned(), flag);
     }
 
     /// Lists the parts of this released command that today's command lacks or has otherwise.
@@ -99,7 +100,9 @@ impl Flag {
     /// Today's option may take more values, unless it took any.
     fn holds_in(&self, today: &Flag) -> bool {
         let any_now = today.values.is_empty();
-        let values = any_now || (!self.values.is_empty() && self.values.is_subset(&today.values));
+        let values = any_now
+            || !self.takes_value
+            || (!self.values.is_empty() && self.values.is_subset(&today.values));
         let rest = |flag: &Flag| (flag.takes_value, flag.variable.clone(), flag.default.clone());
         values && rest(self) == rest(today)
     }

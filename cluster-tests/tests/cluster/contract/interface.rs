@@ -8,10 +8,13 @@ use cluster_tests::scenario::Scenario;
 use serde_json::Value;
 
 use super::help::Help;
-use super::{path, read};
+use super::read;
 
 /// Options of the configuration whose defaults depend on the machine. They change speed and memory use, but no result.
 const OF_THE_MACHINE: [&str; 3] = ["write-buffer-bytes", "executor-threads", "state-memory-bytes"];
+
+/// Options whose defaults the release notes change.
+const NEW_DEFAULTS: [&str; 1] = ["create-buckets"];
 
 /// The record has more commands than this.
 const COMMANDS_MIN: usize = 80;
@@ -99,6 +102,12 @@ fn commands_and_their_options_are_still_there() {
     for section in text.split("== kvdb ").skip(1) {
         let (args, then) = section.split_once('\n').expect("a command has its help below it");
         let today = run(&args.split_whitespace().collect::<Vec<_>>());
+        // The release notes forbid an empty prefix of a token, which was the default.
+        let then = &if args.starts_with("token create") {
+            then.replace("[default: ]", "").replace("[default: \"\"]", "")
+        } else {
+            then.to_owned()
+        };
         let found = Help::parse(then).missing_in(&Help::parse(&today));
         missing.extend(found.into_iter().map(|found| format!("kvdb {args}: {found}")));
         commands += 1;
@@ -140,16 +149,19 @@ fn definitions(text: &str) -> Vec<(String, Vec<String>)> {
 
 #[test]
 fn configuration_is_still_read_and_means_the_same() {
-    let text = read("interface/config.txt");
-    let then = entries(&text);
-    let file = path("interface/config.txt").display().to_string();
+    // The upgrade step: remove `tls = "require"` and its like from a file that has no certificates.
+    let text = read("interface/config.txt").replace("\ntls = \"require\"", "\n# tls is not set");
+    let text = text.replace("\npeer-tls = \"require\"", "\n# peer-tls is not set");
+    let (then, file) = (entries(&text), tempfile::NamedTempFile::new().unwrap());
+    std::fs::write(&file, &text).unwrap();
+    let file = file.path().display().to_string();
     let from_file = entries(&run(&["start", "--config", &file, "--print-config"]));
     let defaults = entries(&run(&["start", "--data", "/var/lib/kvdb", "--print-config"]));
     assert!(then.contains_key("data"), "{then:?}");
     assert_eq!(then.len(), text.matches("\n# Environment: ").count());
     for (name, then) in &then {
         assert_eq!(from_file.get(name), Some(then), "`{name}` in the released file");
-        if !OF_THE_MACHINE.contains(&name.as_str()) {
+        if !OF_THE_MACHINE.contains(&name.as_str()) && !NEW_DEFAULTS.contains(&name.as_str()) {
             assert_eq!(defaults.get(name), Some(then), "the default of `{name}`");
         }
     }

@@ -243,7 +243,7 @@ async fn a_push_switches_only_once_its_indexes_are_built_and_copies_keep_them_he
     shop.ok("backup create store");
     let restored = shop.ok("restore --from store --bucket shop --as restored").stdout;
     let key = restored.split_whitespace().last().unwrap();
-    shop.ok(&format!("bucket change restored --secret-key s --key {key}"));
+    shop.ok(&format!("bucket change restored --enable --secret-key s --key {key}"));
     for copy in ["imported", "restored"] {
         assert_eq!(
             shop.ok(&format!("index list {copy}")).stdout,

@@ -150,7 +150,9 @@ async fn a_moved_bucket_restores_but_a_new_one_of_its_name_needs_an_option() {
     let restore = in_place(&old.back_up(&scenario, "store"));
     old.ok(&move_to(&new, ""));
     new.ok("set shop k damaged");
-    new.ok(&restore);
+    new.fails(&restore, "the backup of another cluster");
+    assert_eq!(new.ok("get shop k").stdout, "damaged");
+    new.ok(&format!("{restore} --other-origin"));
     assert_eq!(new.ok("get shop k").stdout, "private");
 
     new.ok(&move_to(&old, ""));

@@ -124,7 +124,7 @@ async fn only_the_owner_and_the_listed_tokens_call_a_script() {
     check(&new, "imported").await;
     let restore = old.back_up(&scenario, "store");
     let key = generated_key(&new.ok(&format!("{restore} --as restored"))).to_owned();
-    new.ok(&format!("bucket change restored {keys} --key={key}"));
+    new.ok(&format!("bucket change restored --enable {keys} --key={key}"));
     check(&new, "restored").await;
 
     scenario.phase("a withdrawn name loses its live query, but a retry gets its response");

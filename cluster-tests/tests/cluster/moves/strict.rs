@@ -21,9 +21,8 @@ async fn an_export_a_restore_and_a_move_keep_a_bucket_strict() {
     for (side, bucket, key) in
         [(&new, "imported", "s"), (&old, "restored", generated), (&new, "shop", "s")]
     {
-        for line in [format!("PUT /{bucket}/k?ifeq=1"), format!("DELETE /{bucket}/")] {
-            assert!(side.anonymous(&line).bearer(key).expect(400).await.text().contains("strict"));
-        }
+        let policy = side.anonymous(&format!("GET /{bucket}?policy")).bearer(key).expect(200).await;
+        assert_eq!(policy.json()["strict"], true, "{bucket}");
         side.ok(&format!("bucket delete {bucket} --yes --key={key}"));
     }
 }

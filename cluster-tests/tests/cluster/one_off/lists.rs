@@ -1,7 +1,7 @@
-//! `kvdb list` and `kvdb index query` show one revision, or warn.
+//! `kvdb list` shows one revision or fails, and `kvdb index query` warns.
 
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
@@ -71,41 +71,61 @@ async fn a_list_shows_one_revision_during_transfers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn stalled_lists_hold_nothing_and_continue_with_a_warning_heavy() {
+async fn stalled_lists_hold_nothing_and_show_one_revision_heavy() {
     let shop = Shop::start("stalled-lists", 1).await;
     shop.fill(10_000).await;
     shop.ok("index create shop by_f f --prefix r:");
     let lines = ["list shop acct: --values", "list shop acct: --values --reverse"];
     let lists = Vec::from_iter(lines.iter().cycle().take(8).map(|line| shop.stalled(line)));
-    // It waits for all older views, so each list has dropped its request when it ends.
+    // It waits for all older views, so each list has ended its request by then.
     shop.ok("cluster compact");
     assert_eq!(shop.ok("index count shop by_f").stdout, "0\n");
     shop.execute(TRANSFER).await;
     for (number, list) in lists.into_iter().enumerate().take(4) {
-        let (mut keys, _, warnings) = finish(list);
+        let (mut keys, sum, warnings) = finish(list);
         if number % 2 == 1 {
             keys.reverse();
         }
         assert!(keys == all_keys(), "list {number} has {} keys", keys.len());
-        assert_eq!(warnings.matches(WARNING).count(), 1, "{warnings}");
+        assert_eq!((sum, &*warnings), (300_000, ""));
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_list_continues_at_another_node_if_its_own_is_killed_heavy() {
-    let mut shop = Shop::start("list-killed", 3).await;
-    shop.fill(10_000).await;
-    let leader = shop.cluster.leader().await;
-    let follower = shop.cluster.others(leader)[0];
-    let urls = shop.cluster.urls(&[follower, leader]).join(",");
-    let list = shop.stalled(&format!("list shop acct: --values --url {urls}"));
-    shop.cluster.kill(follower);
-    let revision =
-        async || holds(shop.run(&format!("set shop other 1 --url {urls}")).success, String::new);
-    wait::until("a write", Duration::from_secs(30), revision).await;
-    let (keys, sum, warnings) = finish(list);
-    assert!(keys == all_keys(), "{} keys", keys.len());
-    assert_eq!((sum, warnings.matches(WARNING).count()), (300_000, 1), "{warnings}");
+async fn a_list_that_is_cut_continues_only_at_the_same_revision_heavy() {
+    let shop = Shop::start("list-cut", 1).await;
+    shop.fill(1000).await;
+    for is_changed in [false, true] {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let line =
+            format!("list shop acct: --values --url http://{}", listener.local_addr().unwrap());
+        let list = shop.kvdb(&line).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let node = shop.cluster.url(1).trim_start_matches("http://").to_owned();
+        let relay = move |bytes| {
+            let (client, node) = (listener.accept().unwrap().0, TcpStream::connect(&node).unwrap());
+            let (mut from, mut to) = (client.try_clone().unwrap(), node.try_clone().unwrap());
+            std::thread::spawn(move || {
+                std::io::copy(&mut from, &mut to).and_then(|_| to.shutdown(Shutdown::Both))
+            });
+            drop(std::io::copy(&mut (&node).take(bytes), &mut &client));
+            drop(client.shutdown(Shutdown::Both));
+        };
+        relay(1 << 20);
+        if is_changed {
+            shop.execute(TRANSFER).await;
+        }
+        std::thread::spawn(move || relay(u64::MAX));
+        if is_changed {
+            let output = list.wait_with_output().unwrap();
+            let stderr = String::from_utf8(output.stderr).unwrap();
+            assert!(
+                output.status.code() == Some(1) && stderr.contains("the list is incomplete"),
+                "{stderr}"
+            );
+        } else {
+            assert!(finish((list, Vec::new())) == (all_keys(), 300_000, String::new()));
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -55,9 +55,14 @@ async fn a_guess_about_the_items_of_a_form_warns() {
 async fn a_load_warns_if_a_record_does_not_lead_back_to_its_key() {
     let shop = Shop::start("load-types", 1).await;
     shop.write("a.csv", "id,qty\n7,5\n");
+    shop.write("b.csv", "id,qty\n007,5\n");
+    shop.ok("load shop b.csv --key-template b:{id:integer}");
+    assert_eq!(
+        shop.ok("list shop b: --values").stdout.split_once('=').unwrap().1,
+        "{\"id\":7,\"qty\":\"5\"}\n"
+    );
     shop.write("a.jsonl", "{\"id\":1,\"of\":{\"id\":2}}\n{\"id\":\"7\",\"of\":{\"id\":3}}\n");
     for (options, warning) in [
-        ("a.csv --key-template s:{id:integer}", Some("--number id")),
         ("a.csv --key-template s:{id:string} --number id", Some("{id:integer}")),
         ("a.jsonl --key-template s:{id:integer}", Some("stored as text")),
         ("a.jsonl --key-template s:{of.id:string}", Some("stored as a number")),

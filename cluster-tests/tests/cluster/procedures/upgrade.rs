@@ -16,6 +16,8 @@ use super::wire::{FORMAT, Peer, Protocol, append, value};
 use super::{PATIENCE, Trial, calls};
 use crate::released::{FLOOR, Killed};
 
+const FIRST_PHASE: &str = "upgrade, the leader first";
+
 /// The newest cluster version of today's binary, which is that of a cluster that it founds.
 async fn newest_version() -> u64 {
     let scenario = Scenario::begin("newest-version");
@@ -41,9 +43,11 @@ async fn rolling_upgrade_from_the_latest_release_sized_timed() {
 
     let mut writes = 0;
     let first = trial.leader_first().await;
-    step(&mut trial, "upgrade, the leader first", &first, &present, &mut writes).await;
+    step(&mut trial, FIRST_PHASE, &first, &present, &mut writes).await;
+    trial.cluster.create_bucket(1, "closed", "secret_key=owner").await;
     let back = trial.leader_first().await;
     step(&mut trial, "go back, the leader first", &back, &released, &mut writes).await;
+
     let mut last = trial.leader_first().await;
     last.rotate_left(1);
     let (old, others) = last.split_last().unwrap();
@@ -94,6 +98,7 @@ async fn step(trial: &mut Trial, phase: &str, ids: &[u64], binary: &Path, writes
         for node in trial.cluster.ids() {
             *writes += 1;
             last = call_every_way(&trial.cluster, node, *writes).await;
+            check_rights(&trial.cluster, node, phase != FIRST_PHASE).await;
         }
     }
     let watched = watcher.finish(last, PATIENCE).await;
@@ -114,6 +119,15 @@ async fn call_every_way(cluster: &Cluster, node: u64, serial: u64) -> u64 {
         assert_eq!(read.must(limit).await.text(), serial.to_string());
     }
     put.header("x-kvdb-revision").unwrap().parse().unwrap()
+}
+
+/// Each bucket has the rights that it was created with, whichever binary a node runs.
+async fn check_rights(cluster: &Cluster, node: u64, has_closed: bool) {
+    cluster.http.get(cluster.at(node, "/owned/k1")).expect(200).await;
+    if has_closed {
+        cluster.http.get(cluster.at(node, "/closed/k")).expect(403).await;
+        cluster.http.put(cluster.at(node, "/closed/k"), "v").expect(403).await;
+    }
 }
 
 /// While one node has the released binary, the version is not raised; the refusal names the node.

@@ -14,6 +14,7 @@ mod list;
 mod liveness;
 mod lock;
 mod queue;
+mod receipts;
 mod retry;
 mod script;
 mod take;

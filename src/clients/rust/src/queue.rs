@@ -184,7 +184,9 @@ impl Queue {
         let request =
             self.request(&format!("/{action}?{}{rest}", paths::pair("receipt", receipt)))?;
         // The whole timeout would leave no time for a retry within the lease.
-        self.bucket.transport.with_wait(Duration::ZERO).call_write(request).await.map(drop)
+        self.bucket.transport.with_wait(Duration::ZERO).call_write(request).await?;
+        crate::receipts::note_settled(receipt);
+        Ok(())
     }
 
     pub(crate) fn extension(&self, receipt: &str, ttl: u64) -> Result<Request> {

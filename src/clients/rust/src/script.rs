@@ -8,6 +8,7 @@ use crate::client::Bucket;
 use crate::codes::Applied;
 use crate::error::{ClientError, Result};
 use crate::paths;
+use crate::receipts::observe;
 use crate::transport::{Request, Response, text};
 
 /// The node would act on these parameters of a query itself.
@@ -33,7 +34,7 @@ impl Bucket {
     async fn post_form(&self, request: Request, args: &[(&str, &str)]) -> Result<Response> {
         let request = Request { body: pairs(args).into(), ..request };
         let request = request.header(CONTENT_TYPE, "application/x-www-form-urlencoded")?;
-        self.transport.call_script(&request, true).await
+        observe(&request, self.transport.call_script(&request, true)).await
     }
 
     /// Like [`Bucket::run`], with a body of a media type. The script finds it in `kvdb.req.body`.
@@ -50,7 +51,8 @@ impl Bucket {
         }
         let query = format!("?{}", pairs(args));
         let request = Request { body: body.into(), ..self.script_request(script, &query)? };
-        self.transport.call_script(&request.header(CONTENT_TYPE, content_type)?, true).await
+        let request = request.header(CONTENT_TYPE, content_type)?;
+        observe(&request, self.transport.call_script(&request, true)).await
     }
 
     fn script_request(&self, script: &str, query: &str) -> Result<Request> {
@@ -66,16 +68,20 @@ impl Bucket {
 impl Response {
     /// Fails unless the script's call was applied. The error has the script's status and text, and no code.
     pub fn check(self) -> Result<Self> {
+        self.refusal().map_or(Ok(self), Err)
+    }
+
+    pub(crate) fn refusal(&self) -> Option<ClientError> {
         let applied = text(&self.headers, paths::APPLIED).map_or(Applied::Unknown, Applied::parse);
         if applied == Applied::Yes {
-            return Ok(self);
+            return None;
         }
         let status = self.status.as_u16();
         let message = match self.body.is_empty() {
             true => format!("status {status}"),
             false => String::from_utf8_lossy(&self.body).chars().take(1000).collect(),
         };
-        Err(ClientError::Refused { status, code: String::new(), reason: None, message, applied })
+        Some(ClientError::Refused { status, code: String::new(), reason: None, message, applied })
     }
 }
 

@@ -20,6 +20,7 @@ use crate::codes::ErrorCode;
 use crate::error::{ClientError, Result};
 use crate::lease::{Since, Terms, keep_job};
 use crate::queue::{Job, Queue};
+use crate::receipts::Observed;
 use crate::retry::{pause_in_outage, with_jitter};
 use crate::take::{Custody, Delivery, GRACE, Trace};
 
@@ -75,7 +76,8 @@ impl Queue {
     }
 
     /// Runs a handler for each job in a task of its own, and extends the job's lease meanwhile. The job is acknowledged if the
-    /// handler succeeds, and retried later if it fails or panics. The handler is cancelled if another worker has got its job.
+    /// handler succeeds, and retried later if it fails or panics, or if the last script that it called with the job's receipt
+    /// was not applied. The handler is cancelled if another worker has got its job.
     ///
     /// A handler must not block its thread, because that can stop the extensions and the time limit on any tokio runtime.
     /// Run long computations and blocking calls with `tokio::task::spawn_blocking`.
@@ -121,8 +123,18 @@ impl Queue {
                     worker.report(LOST, Some(&job));
                     continue;
                 }
+                let observed = Observed::new(&job.receipt);
                 let handling = match catch_unwind(AssertUnwindSafe(|| handler(job.clone()))) {
-                    Ok(handling) => handling.err_into().boxed(),
+                    Ok(handling) => handling
+                        .err_into()
+                        .map(move |handled: Handled| {
+                            handled.and(
+                                observed
+                                    .refusal()
+                                    .map_or(Ok(()), |text| Err(JobError::Failed(text))),
+                            )
+                        })
+                        .boxed(),
                     Err(panic) => ready(Err(panicked(&*panic))).boxed(),
                 };
                 running.spawn(Arc::clone(&worker).run(job, since, custody, handling));

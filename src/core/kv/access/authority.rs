@@ -22,7 +22,7 @@ pub fn grant(txn: &mut Transaction, credential: &Credential) -> Result<Grant> {
 /// Returns a credential's permissions, and the time at which they end.
 fn look_up(txn: &mut Transaction, credential: &Credential) -> Result<(Grant, u64)> {
     let policy = txn.policy()?;
-    match policy.grant(credential) {
+    let (grant, expires_at) = match policy.grant(credential) {
         Err(Error::Unauthorized(reason)) => match token::of(txn, credential)? {
             Some((_, token @ token::Token { expires_at, .. })) => {
                 Ok((token.grant(&policy), expires_at))
@@ -34,7 +34,11 @@ fn look_up(txn: &mut Transaction, credential: &Credential) -> Result<(Grant, u64
             None => Err(Error::Unauthorized(reason)),
         },
         decided => decided.map(|grant| (grant, u64::MAX)),
+    }?;
+    if !grant.owner {
+        policy.check_enabled()?;
     }
+    Ok((grant, expires_at))
 }
 
 /// Names a credential for logs, without revealing it. Returns `None` if it is not valid in this bucket.

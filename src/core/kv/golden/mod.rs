@@ -179,6 +179,8 @@ impl<M: Machine> Leader<M> {
             write_key: key(args.take_key("write")),
             read_key: key(args.take_key("read")),
             signing_key: key(args.take_key("signing")),
+            open_writes: args.take_key("open-writes").map(str::parse).transpose()?,
+            open_reads: args.take_key("open-reads").map(str::parse).transpose()?,
             default_ttl: args.take_key("ttl").map(str::parse).transpose()?,
             ..PolicyPatch::default()
         };

@@ -16,7 +16,7 @@ use crate::error::{Error, Missing, Result};
 use crate::kv::app::App;
 use crate::kv::keyspace::{Row, Table, prefix_end};
 use crate::kv::limits::{KEY_BYTES_MAX, MIGRATIONS_MAX};
-use crate::kv::name::ScriptName;
+use crate::kv::name::{Key, ScriptName};
 use crate::kv::response::Response;
 use crate::kv::transaction::{ListRange, Transaction};
 
@@ -168,6 +168,18 @@ pub fn created_ahead(key: &[u8]) -> Error {
         "the script creates the key `{}`, which it would then migrate too: create new keys under another prefix",
         String::from_utf8_lossy(key).escape_debug()
     ))
+}
+
+/// Fails if a write without `ttl` would change the expiry of an existing key. A migration would do that to all of them.
+pub fn check_expiry_kept(txn: &mut Transaction, key: &Key) -> Result<()> {
+    let Some(old) = txn.get(key)? else { return Ok(()) };
+    if old.expires_at.is_none() && txn.policy()?.default_ttl == 0 {
+        return Ok(());
+    }
+    Err(Error::invalid(format!(
+        "the migration would change the expiry of `{}`: write it with `keep_ttl = true`, or name a `ttl` (0 for none)",
+        String::from_utf8_lossy(key.bytes()).escape_debug()
+    )))
 }
 
 /// Returns true if one step can tell that no key begins with a prefix.

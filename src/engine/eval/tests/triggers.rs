@@ -183,7 +183,7 @@ const WRITERS: [(&str, &str); 9] = [
 ];
 
 fn request_of(writer: &str, leader: &mut Leader) -> BucketRequest {
-    let (run, condition) = (leader.upload("two", "kvdb.set('c:1', 2)"), Condition::Any);
+    let (run, condition) = (leader.upload("two", "kvdb.set('c:1', 2, {ttl = 0})"), Condition::Any);
     match writer {
         "set" => BucketRequest::Operation(set("c:1", "2"), Credential::new("w"), None),
         "increment" => owner(Operation::Increment {
@@ -378,7 +378,7 @@ fn locks_queues_and_limits_cannot_be_covered() {
 }
 
 #[test]
-fn a_wrong_definition_and_an_old_cluster_are_rejected() {
+fn a_wrong_definition_is_rejected() {
     let mut leader = with_app("", &[]);
     for (config, part) in [
         ("triggers.t = {prefix = '', script = 't'}", "not empty"),
@@ -389,7 +389,6 @@ fn a_wrong_definition_and_an_old_cluster_are_rejected() {
         let (status, message) = leader.outcome(owner(push(config, &[("t", "")])));
         assert!(status == 400 && message.contains(part), "{message}");
     }
-    assert!(Leader::new().outcome(owner(push(COVER, &[("t", "")]))).1.contains("version 7"));
     assert!(leader.script("kvdb.changes()").1.contains("only in a trigger"));
 }
 

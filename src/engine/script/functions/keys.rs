@@ -3,7 +3,8 @@
 use std::rc::Rc;
 
 use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::{Key, Lifetime, Number, Permission, Record, Transaction};
+use kvdb_core::kv::migration;
+use kvdb_core::kv::{Key, Lifetime, Number, Permission, Record};
 use mlua::{FromLuaMulti, Function, IntoLuaMulti, Lua, Table, Value};
 
 use super::key_options::KeyOptions;
@@ -12,6 +13,7 @@ use crate::script::host::Host;
 use crate::script::luau::binding::function;
 use crate::script::luau::budget::OrMessage;
 use crate::script::luau::raw::{Argument, Results, Stack, results};
+use crate::script::session::Session;
 use crate::script::{numbers, value};
 
 /// Makes the metatable of the `info` tables that `kvdb.get` returns as its second result.
@@ -155,13 +157,12 @@ fn set(
         Err(error) => return lua_string(lua, error),
     };
     host.budget.charge_bytes(bytes.len())?;
-    let done =
-        put(&mut host.session()?.txn, &key, &bytes, options, host.budget.limits().value_bytes);
+    let done = put(&mut *host.session()?, &key, &bytes, options, host.budget.limits().value_bytes);
     message_or_nil(lua, host.write_or_message(lua, "set", done)?)
 }
 
 pub(super) fn put(
-    txn: &mut Transaction,
+    Session { txn, is_migration, .. }: &mut Session,
     key: &Key,
     value: &[u8],
     options: KeyOptions,
@@ -178,6 +179,9 @@ pub(super) fn put(
         && let Some(old) = txn.get(key)?
     {
         lifetime = old.expires_at.map_or(Lifetime::Unlimited, Lifetime::Until);
+    }
+    if *is_migration && lifetime == Lifetime::Default {
+        migration::check_expiry_kept(txn, key)?;
     }
     txn.set_borrowed(key, value, options.content_type.as_deref(), lifetime)
 }

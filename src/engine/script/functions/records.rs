@@ -86,7 +86,7 @@ fn set(
         let session = &mut *host.session()?;
         let key = session.key(name, Permission::Write);
         key.and_then(|key| {
-            keys::put(&mut session.txn, &key, &text, options, host.budget.limits().value_bytes)
+            keys::put(session, &key, &text, options, host.budget.limits().value_bytes)
         })
     };
     host.or_raise(lua, "json.set", done)

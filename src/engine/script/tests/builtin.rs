@@ -74,7 +74,7 @@ fn a_job_is_leased_until_it_is_acknowledged_or_dead() {
         (0, "queue.ack('q', kvdb.get('r1'))", "409"),
         (
             9000,
-            "for _, row in kvdb.list('q', {values = true}) do p(row[1]:sub(1, -13), row[2]) end",
+            "for _, row in kvdb.list('q@queue:dead:', {values = true}) do p(row[1]:sub(1, -13), row[2]) end",
             "q@queue:dead:1795353255678-1-\\x80",
         ),
     ]);
@@ -85,7 +85,7 @@ fn jobs_keep_their_order_and_a_damaged_one_does_not_block_the_queue() {
     play(&[
         (
             0,
-            "kvdb.delete('q@queue:state:' .. queue.push('q', 'x')) for n = 1, 11 do queue.push('q', tostring(n)) end",
+            "kvdb.delete('q@queue:state:' .. queue.push('q', ('x'):rep(2000))) for n = 1, 11 do queue.push('q', tostring(n)) end",
             "",
         ),
         (

@@ -237,7 +237,11 @@ async fn who_is_shut_out_is_told_nothing_more() {
     let mut stranger = follow(&node, "", None).await.unwrap();
     let written = write(&node, set("k", "v")).await;
     assert_eq!(commits(&mut stranger, 1).await, [(written, "k=v".to_owned())]);
-    let closed = PolicyPatch { read_key: Some("r".to_owned()), ..PolicyPatch::default() };
+    let closed = PolicyPatch {
+        read_key: Some("r".to_owned()),
+        open_writes: Some(true),
+        ..PolicyPatch::default()
+    };
     let policy = Row::policy();
     let value = encoding::encode(&closed.create().unwrap()).unwrap();
     let record =

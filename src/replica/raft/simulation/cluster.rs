@@ -15,7 +15,7 @@ use super::clients::Clients;
 use super::network::{Network, Port};
 use super::observer::Observer;
 use super::rare::{Moment, Rare};
-use crate::peer::{Connector, HELLO, NodeId, Peer, PeerIdentity};
+use crate::peer::{Connector, HELLO, NodeId, Peer, PeerIdentity, authenticate};
 use crate::raft::log::lossy_disk::LossyDisk;
 use crate::raft::log::writer::Writer;
 use crate::raft::log::{Batch, LogStore, Options};
@@ -226,12 +226,14 @@ impl Cluster {
         let (started, own_log, incoming) = (Arc::clone(&group), log.clone(), data.incoming());
         network.0.lock().off.remove(&id);
         runtime.spawn(async move {
+            let layer =
+                axum::middleware::from_fn_with_state(Arc::clone(&connector.identity), authenticate);
             let group =
                 RaftGroup::start(&timing, Arc::new(connector), own_log, state_machine, incoming)
                     .await
                     .unwrap();
             group.note_round_trip(round_trip);
-            let routes = group.routes().route(HELLO, axum::routing::post(async || ()));
+            let routes = group.routes().route(HELLO, axum::routing::post(async || ()).layer(layer));
             network.0.lock().servers.insert(id, (tokio::runtime::Handle::current(), routes));
             started.get_or_init(|| group);
         });

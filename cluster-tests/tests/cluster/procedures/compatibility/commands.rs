@@ -138,7 +138,7 @@ async fn all_work_in_the_latest_release_ci() {
     // The directory keeps this bucket's last revision, and the backup has that row.
     cluster.create_bucket(1, "gone", "").await;
     cluster.http.post(cluster.at(1, "/-/buckets/gone/revision?above=9999"), "").expect(200).await;
-    cluster.http.call("DELETE", cluster.at(1, "/gone/")).expect(200).await;
+    cluster.http.call("DELETE", cluster.at(1, "/gone/?confirm=gone")).expect(200).await;
     shell.work();
     assert_eq!(shell.ok("lock shop deploy -- echo locked"), "locked\n");
     check_jobs(cluster, "imported").await;
@@ -171,7 +171,11 @@ async fn a_copy_starts_above_a_bucket_that_follows_a_raised_one_ci() {
         cluster.create_bucket(1, name, "").await;
         let raise = cluster.at(1, &format!("/-/buckets/{name}/revision?above=1000000"));
         cluster.http.post(raise, "").expect(200).await;
-        cluster.http.call("DELETE", cluster.at(1, &format!("/{name}/"))).expect(200).await;
+        cluster
+            .http
+            .call("DELETE", cluster.at(1, &format!("/{name}/?confirm={name}")))
+            .expect(200)
+            .await;
     }
     // The buckets are created after the base, so the old command must compute their revisions from the log.
     shell.ok("backup create store");

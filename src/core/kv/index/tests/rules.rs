@@ -160,7 +160,8 @@ fn the_rows_of_an_index_have_their_format() {
         .map(|(name, value)| hex::encode(name) + "=" + &hex::encode(value))
         .collect();
     let entry = "000000010304c340000000000000800105626300016b31=";
-    let catalog = "=030101010169016b040161016207666f6c64286329016400010431372e30000002001d995670";
+    let catalog =
+        "=070101010169016b040161016207666f6c64286329016400010431372e3000000200010200008f16992d";
     assert_eq!(rows, [entry, catalog, "00000001000000000000000001=0301019c661b93"]);
 }
 
