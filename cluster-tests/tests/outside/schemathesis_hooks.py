@@ -16,7 +16,7 @@ WITH_FIELDS = {
     "POST /-/buckets/{bucket}/rotate",
 }
 NUMBERS = {"default_ttl", "max_keys", "max_bytes", "ttl", "overlap"}
-FLAGS = {"keep_signing_key", "strict", "open_writes"}
+FLAGS = {"keep_signing_key", "strict", "open_reads", "open_writes", "disabled"}
 
 
 @schemathesis.hook

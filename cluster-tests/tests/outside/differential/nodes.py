@@ -72,7 +72,8 @@ class Node(Server):
         stack.callback(self.disconnect)
         self.start_single_node(stack, "--admin-key", "S", "--outbound-allow", HOST, binary=binary)
         self.wait_until_ready()
-        self.manage("POST", "/", {"id": "app", "secret_key": "S", "signing_key": "signer"})
+        # The same policy on both: up to 0.9, a bucket without a write key was open anyway.
+        self.manage("POST", "/", {"id": "app", "secret_key": "S", "signing_key": "signer", "open_writes": True})
         self.manage("PUT", f"{API}/secrets/KEY", 123456789)
         self.manage("PUT", f"/-/hosts/{APP_HOST}", {"bucket": "app"})
 

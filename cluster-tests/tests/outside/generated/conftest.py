@@ -40,5 +40,6 @@ def http(cluster):
 def bucket(http):
     """A new bucket that anyone can read. Its secret key is `owner`."""
     name = uuid.uuid4().hex
-    http.post("/", data={"id": name, "secret_key": "owner", "write_key": "writer"}).raise_for_status()
+    policy = {"id": name, "secret_key": "owner", "write_key": "writer", "open_reads": "true"}
+    http.post("/", data=policy).raise_for_status()
     return name

@@ -9,7 +9,8 @@ pytest.register_assert_rewrite("data", "servers")
 from data import create_bucket, events  # noqa: E402
 from servers import HOST, PROXIES, Certificates, Cluster, start_proxies  # noqa: E402
 
-BEHIND_PROXY = ("--script-routing", "forward", "--trusted-proxies", HOST)
+BEHIND_PROXY = ("--script-routing", "forward", "--trusted-proxies", HOST, "--create-buckets", "admin")
+BEHIND_PROXY += ("--admin-key", "admin")
 # It measures rates, so `make test-overload` runs it alone.
 collect_ignore = ["test_overload.py"]
 
@@ -29,7 +30,7 @@ def certificates(tmp_path_factory):
 def clusters(stack, tmp_path_factory):
     """Starts all clusters together, so that their elections overlap."""
     options = {
-        "proxied": (*BEHIND_PROXY, "--admin-key", "admin"),
+        "proxied": BEHIND_PROXY,
         "limited": (*BEHIND_PROXY, "--client-requests-per-second", 2),
         "default": (),
     }

@@ -6,12 +6,14 @@ import json
 import random
 
 NUMBERS = itertools.count()
+# A node that trusts a proxy creates buckets only with the admin key.
+ADMIN = {"Authorization": "Bearer admin"}
 
 
 def create_bucket(server):
     name = f"bucket{next(NUMBERS)}"
     with server.client() as http:
-        response = http.post("/", data={"id": name})
+        response = http.post("/", data={"id": name, "open_writes": "true"}, headers=ADMIN)
     assert response.status_code == 201, response.text
     return name
 

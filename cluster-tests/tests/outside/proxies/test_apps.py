@@ -3,7 +3,7 @@
 import board
 import pytest
 from browser import chromium
-from data import events
+from data import ADMIN, events
 from servers import APP_HOST, PROXIES, wait_for
 
 
@@ -43,7 +43,7 @@ def test_an_apps_watch_passes_each_change(site, name, http2):
     proxy, bucket, owner = site[1][name], f"watch-{name}-{http2:d}", {"Authorization": "Bearer s"}
     app = {"config": {"main": "m"}, "scripts": {"m": {"source": "kvdb.watch('k')"}}, "files": {}}
     with proxy.client(http2=http2) as http, proxy.client(http2=http2) as watcher:
-        assert http.post("/", data={"id": bucket, "secret_key": "s"}).status_code == 201
+        assert http.post("/", data={"id": bucket, "secret_key": "s"}, headers=ADMIN).status_code == 201
         assert http.put(f"/-/buckets/{bucket}/app", json=app, headers=owner).status_code == 200
         with watcher.stream("GET", f"/~{bucket}/") as response:
             stream = events(response.iter_lines())
@@ -58,7 +58,7 @@ def test_the_app_sees_the_clients_scheme_and_address(site, name):
     source = "kvdb.print(kvdb.req.base, ' ', kvdb.var.remote_addr)"
     app = {"config": {"main": "m"}, "scripts": {"m": {"source": source}}, "files": {}}
     with proxies[name].client("127.0.0.9") as http, cluster.follower.client("127.0.0.9") as direct:
-        assert http.post("/", data={"id": name, "secret_key": "s"}).status_code == 201
+        assert http.post("/", data={"id": name, "secret_key": "s"}, headers=ADMIN).status_code == 201
         assert http.put(f"/-/buckets/{name}/app", json=app, headers={"Authorization": "Bearer s"}).status_code == 200
         for method in ["GET", "POST"] * 3:
             assert http.request(method, f"/~{name}/").text == f"{proxies[name].url}/~{name} 127.0.0.9"

@@ -73,7 +73,8 @@ def test_bucket_export(cli, cluster, bucket):
 def test_bucket_import(cli, cluster, bucket, tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     cli("set", bucket, "k", "v")
-    cli("bucket", "import", f"{bucket}-copy", "-", "--open", stdin=cli("bucket", "export", bucket))
+    export = cli("bucket", "export", bucket)
+    cli("bucket", "import", f"{bucket}-copy", "-", "--open", "--admin-key", "admin", stdin=export)
     assert output(kvdb(), "get", f"{bucket}-copy", "k", *target(cluster.leader)) == b"v"
 
 

@@ -3,6 +3,7 @@
 import itertools
 
 import pytest
+from data import ADMIN
 from servers import APP_HOST, PROXIES, kvdb, output
 
 SOURCE = """
@@ -24,7 +25,7 @@ PROTOCOLS = pytest.mark.parametrize("http2", [False, True], ids=["http1", "http2
 def app(cluster):
     app = {"config": {"main": "m"}, "scripts": {"m": {"source": SOURCE}}, "files": {}}
     with cluster.leader.client() as http:
-        assert http.post("/", data={"id": "headers", "secret_key": "s"}).status_code == 201
+        assert http.post("/", data={"id": "headers", "secret_key": "s"}, headers=ADMIN).status_code == 201
         assert http.put("/-/buckets/headers/app", json=app, headers={"Authorization": "Bearer s"}).status_code == 200
     output(kvdb(), "--url", cluster.leader.url, "--admin-key", "admin", "host", "add", APP_HOST, "headers")
     for node in cluster.nodes:

@@ -55,7 +55,7 @@ def test_other_errors_are_passed_on(proxies, proxy):
 
 
 def test_event_sources_miss_no_write_in_a_rolling_restart(stack, tmp_path, proxies_for):
-    cluster = Cluster(stack, tmp_path, "--trusted-proxies", HOST)
+    cluster = Cluster(stack, tmp_path, "--trusted-proxies", HOST, "--admin-key", "admin")
     cluster.wait_until_ready()
     proxies = proxies_for([node.address for node in cluster.nodes])
     bucket, written = create_bucket(cluster.leader), []
