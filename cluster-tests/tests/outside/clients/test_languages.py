@@ -162,6 +162,11 @@ def test_a_javascript_query_rejects_holes_and_rounded_integers(run):
     assert run("js", source) == ["0", "0", "0", "404", "404", "404"]
 
 
+def test_a_new_bucket_without_keys_does_not_use_the_clients_key(run):
+    assert run("js", "console.log(await (await client.createBucket()).incr('n'))") == ["1"]
+    assert run("python", "print(client.create_bucket().incr('n'))") == ["1"]
+
+
 def test_an_undefined_access_key_does_not_silently_open_a_bucket(run):
     source = """
         for (const name of ["secretKey", "writeKey", "readKey", "id"]) {

@@ -53,7 +53,8 @@ export class Client {
     const body = JSON.stringify(Object.fromEntries(fields));
     const request = { ...options, method: "POST", path: "/", headers: { "content-type": "application/json" }, body };
     const { id } = await new Call(this.#nodes, request).complete((response) => parseWire(response.text()));
-    return this.bucket(id, { key: policy.secretKey });
+    // A bucket without keys gets no credential, because it would reject the client's, such as the admin key.
+    return this.bucket(id, { key: policy.secretKey ?? (policy.writeKey || policy.readKey ? undefined : "") });
   }
 
   /**

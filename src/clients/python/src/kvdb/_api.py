@@ -102,6 +102,13 @@ def create_bucket(scope: Scope, /, policy: Mapping[str, object], idempotency_key
     return Call(scope.nodes, sent).complete(lambda response: str(parse_wire(response.body)["id"]))
 
 
+def key_of_new_bucket(secret_key: AccessKey, policy: Mapping[str, object]) -> str | None:
+    """A bucket without keys gets no credential, because it would reject the client's, such as the admin key."""
+    if secret_key is not OMITTED:
+        return secret_key
+    return None if policy.keys() & {"write_key", "read_key"} else ""
+
+
 def get(
     scope: Scope, /, key: Key, *, consistency: Consistency | None = None, min_revision: int | None = None
 ) -> Flow[Entry | None]:

@@ -602,7 +602,7 @@ class AsyncClient(Handle):
         machines can reach the node, the client's `key` must be the admin key.
         """
         flow = _api.create_bucket(self._scope, {"id": id, "secret_key": secret_key, **policy}, idempotency_key)
-        return self.bucket(await complete(self._pool, flow), key=None if secret_key is OMITTED else secret_key)
+        return self.bucket(await complete(self._pool, flow), key=_api.key_of_new_bucket(secret_key, policy))
 
     async def aclose(self) -> None:
         """Closes the connections and ends streams and workers, in every loop. A later call connects again."""

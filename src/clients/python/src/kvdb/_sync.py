@@ -457,7 +457,7 @@ class Client(Handle):
         machines can reach the node, the client's `key` must be the admin key.
         """
         flow = _api.create_bucket(self._scope, {"id": id, "secret_key": secret_key, **policy}, idempotency_key)
-        return self.bucket(complete(self._pool, flow), key=None if secret_key is OMITTED else secret_key)
+        return self.bucket(complete(self._pool, flow), key=_api.key_of_new_bucket(secret_key, policy))
 
     def close(self) -> None:
         """Closes the connections and ends streams and workers, in all threads. A later call connects again."""
