@@ -3,6 +3,7 @@
 #   docker load -i kvdb-VERSION-image-ARCHITECTURE.tar
 #   printf 'KVDB_CLUSTER_SECRET=%s\nKVDB_ADMIN_KEY=%s\n' "$(openssl rand -hex 32)" "$(openssl rand -hex 32)" >.env
 #   docker compose -f compose.yaml up -d --wait
+#   docker compose -f compose.yaml exec node1 kvdb bucket create --id shop --private
 
 name: kvdb
 

@@ -63,6 +63,15 @@ def answer(
         return 0, ""
 
 
+def create_open_bucket(url: str, name: str, admin_key: str, tls: SSLContext | None = None) -> None:
+    """Creates a bucket without keys on a node that others can reach, which must refuse that to a stranger."""
+    body = f"id={name}&open_writes=true".encode()
+    assert answer(f"{url}/", "POST", body, tls=tls)[0] == 403
+    request = urllib.request.Request(f"{url}/", data=body, headers={"Authorization": f"Bearer {admin_key}"})
+    with urllib.request.urlopen(request, timeout=5, context=tls) as response:
+        assert response.status == 201
+
+
 @dataclass
 class Container:
     """A program and its surroundings."""

@@ -49,4 +49,7 @@ def test_three_services_become_one_cluster(
         node.wait_ready()
     listed = nodes[0].execute("/usr/bin/kvdb", "cluster", "list").stdout
     assert listed.count("voter") == 3, listed
+    [command] = re.findall(r"(?m)^#.* exec node1 kvdb (.*)", FILE.read_text())
+    created = nodes[0].execute("/usr/bin/kvdb", *command.split())
+    assert created.returncode == 0, created.stderr
     assert [node.stop(60) for node in nodes] == [0, 0, 0]

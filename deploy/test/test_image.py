@@ -9,13 +9,13 @@ from typing import Any
 
 import pytest
 
-from containers import Container, Network, answer, run, wait
+from containers import Container, Network, answer, create_open_bucket, run, wait
 
 
 def test_the_image_runs_and_stops_in_order(
     bundle: Path, image: dict[str, Any], network: Network, tmp_path: Path
 ) -> None:
-    """Without any option, a node serves clients outside of the container, and keeps its data in the volume."""
+    """With only an admin key, a node serves clients outside of the container, and keeps its data in the volume."""
     user = image["user"]
     assert user["uid"] != 0
     volume = tmp_path / "volume"
@@ -27,7 +27,7 @@ def test_the_image_runs_and_stops_in_order(
         name="image",
         root=bundle / "rootfs",
         command=image["args"],
-        environment=dict(variable.split("=", 1) for variable in image["env"]),
+        environment=dict(variable.split("=", 1) for variable in image["env"]) | {"KVDB_ADMIN_KEY": "admin"},
         user=f"{user['uid']}:{user['gid']}",
         mounts={"/var/lib/kvdb": volume},
         log=tmp_path / "log",
@@ -38,10 +38,14 @@ def test_the_image_runs_and_stops_in_order(
     container.wait_ready()
     healthy = container.execute("/usr/bin/kvdb", "status")
     assert healthy.returncode == 0, healthy.stderr
-    assert answer(f"{url}/", "POST", b"id=image")[0] == 201
+    created = container.execute("/usr/bin/kvdb", "bucket", "create", "--id", "shop", "--private")
+    assert created.returncode == 0, created.stderr
+    assert answer(f"{url}/shop/key")[0] == 403
+    create_open_bucket(url, "image", "admin")
     assert container.stop(10) == 0, container.printed()
     assert "stopped" in container.printed()
     assert (volume / "IDENTITY").exists()
+    assert volume.stat().st_mode & 0o007 == 0
 
 
 @pytest.mark.parametrize("clients", ["any", "certified"])

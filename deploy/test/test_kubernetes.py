@@ -13,7 +13,7 @@ import kubernetes_validate
 import pytest
 import yaml
 
-from containers import answer, wait
+from containers import answer, create_open_bucket, wait
 from kubelet import Cluster
 
 if TYPE_CHECKING:
@@ -79,7 +79,7 @@ def test_a_cold_start_founds_one_cluster_and_a_rolling_restart_keeps_it_serving(
     assert cluster.template["containers"][0]["image"] == f"kvdb:{version}"
     assert voters(cluster) == [1, 2, 3]
     url = f"http://{cluster.endpoints()[0]}:7400"
-    assert answer(f"{url}/", "POST", b"id=rolling")[0] == 201
+    create_open_bucket(url, "rolling", cluster.pods[0].environment()["KVDB_ADMIN_KEY"])
     writer = Writer(cluster)
     writer.start()
     for pod in reversed(cluster.pods):

@@ -35,7 +35,7 @@ def cluster(request: pytest.FixtureRequest, bundle: Path, network: Network, tmp_
     cluster.pods[0].container.mounts["/backups"] = tmp_path / "backups"
     try:
         start(*cluster.pods)
-        kvdb(cluster.pods[0], "bucket create --id shop")
+        kvdb(cluster.pods[0], "bucket create --id shop --open-writes")
         kvdb(cluster.pods[0], "set shop apples 3")
         yield cluster
     finally:

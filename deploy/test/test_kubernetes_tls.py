@@ -10,7 +10,7 @@ import kubernetes_validate
 import pytest
 
 # isort: split
-from containers import answer, run, wait
+from containers import answer, create_open_bucket, run, wait
 from kubelet import Cluster
 from test_kubernetes import MANIFESTS, voters
 
@@ -64,7 +64,7 @@ def test_pods_serve_with_tls_and_one_rejoins_without_its_volume(cluster: Cluster
         assert answer(f"https://{address}:7400/readyz", tls=tls)[0] == 0
         tls.load_cert_chain(certificates / "clients/probe.pem", certificates / "clients/probe.key")
     assert ssl.get_server_certificate((address, 7401), timeout=5) in (certificates / "node-auto.pem").read_text()
-    assert answer(f"https://{address}:7400/", "POST", b"id=kept", tls=tls)[0] == 201
+    create_open_bucket(f"https://{address}:7400", "kept", lost.environment()["KVDB_ADMIN_KEY"], tls)
     assert answer(f"https://{address}:7400/kept/scripts/add", "PUT", b"kvdb.incr('n', 1)", tls=tls)[0] in (200, 201)
     for endpoint in cluster.endpoints():
         assert answer(f"https://{endpoint}:7400/kept/scripts/add", "POST", tls=tls)[0] == 200

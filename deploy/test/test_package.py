@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from containers import Container, Network, answer, run, wait
+from containers import Container, Network, answer, create_open_bucket, run, wait
 from systemd import booted, drop_in
 
 if TYPE_CHECKING:
@@ -118,7 +118,7 @@ def test_installed_started_removed_and_purged(debian: Debian) -> None:
     assert "cluster" in debian.run("bash", "-c", COMPLETE)
     configure(debian)
     service = debian.service()
-    assert answer(f"http://{service.address}:7400/", "POST", b"id=kept")[0] == 201
+    create_open_bucket(f"http://{service.address}:7400", "kept", "admin")
     assert service.stop(int(debian.unit()["TimeoutStopSec"])) == 0
     debian.run("dpkg", "--remove", "kvdb")
     assert not (debian.root / "usr/bin/kvdb").exists()

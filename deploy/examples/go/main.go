@@ -39,7 +39,7 @@ type Bucket struct {
 // The path must be percent-encoded. Call scripts that write with POST.
 func (b *Bucket) Do(ctx context.Context, method, path, body string) (string, error) {
 	if path == "" {
-		return "", errors.New("the key is empty") // DELETE would delete the bucket
+		return "", errors.New("the key is empty") // the path would name the bucket itself
 	}
 	header := http.Header{}
 	if b.Key != "" {
