@@ -11,5 +11,4 @@ kvdb.scope.prefix = "users:1:"
 kvdb.scope.permissions = {"read", "write"}
 
 kvdb.set("users:1:name", "bob")
-local err = kvdb.set("users:2:name", "kim") -- this will return an error
-kvdb.say("error setting: " .. err)
+kvdb.set("users:2:name", "kim") -- this will return an error
