@@ -78,7 +78,6 @@ def check(actual, expected, variables, path):
 def create_bucket(http):
     name = uuid.uuid4().hex
     policy = {"id": name, "secret_key": KEY, "write_key": "writer", "read_key": "reader", "signing_key": "signer"}
-    # It rejects any parameter that a client should not have sent.
     http.post("/", data=policy | {"strict": "true"}).raise_for_status()
     http.headers["authorization"] = f"Bearer {KEY}"
     return name

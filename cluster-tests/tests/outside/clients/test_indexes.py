@@ -1,8 +1,6 @@
 """Every client's index queries agree with a list that the test sorts itself."""
 
 import json
-import sys
-from textwrap import dedent
 from urllib.parse import quote
 
 import pytest
@@ -188,47 +186,6 @@ def test_errors_keep_their_codes(call):
     assert call.error("set", "r:new", '{"email":"kim@example.com"}', step={}) == (409, "duplicate")
 
 
-def test_python_warns_at_the_line_of_a_query_of_the_wrong_type(clusters, installation, bucket):
-    source = f"""
-        import asyncio, kvdb, warnings
-        warnings.simplefilter("always")
-        warnings.showwarning = lambda message, category, file, *_: print(category.__name__, file, message)
-        url = "{clusters["default"].leader.url}"
-        index = kvdb.Client(url, key="{KEY}").bucket("{bucket}").index("emails")
-        assert index.get(["nobody"]) is None
-        assert list(index.list([7])) == list(index.keys([7])) == index.page([7]).entries == []
-        assert (index.get([7]), index.count([7]), index.rank("r:00", [7])) == (None, 0, None)
-        async def main():
-            async with kvdb.AsyncClient(url, key="{KEY}") as client:
-                index = client.bucket("{bucket}").index("emails")
-                assert await index.get([7]) is None
-                assert [key async for key in index.keys([7])] == []
-        asyncio.run(main())
-    """
-    lines = installation.run(sys.executable, "-c", dedent(source)).splitlines()
-    assert len(lines) == 8
-    assert all(line.startswith("RuntimeWarning <string> index `emails`: ") and "type" in line for line in lines)
-
-
-@pytest.mark.parametrize(
-    ("query", "result"),
-    [
-        ("list([7]).next().then(({done}) => done)", "true"),
-        ("keys([7]).next().then(({done}) => done)", "true"),
-        ("page([7]).then(({entries}) => entries)", "[]"),
-        ("get([7])", "null"),
-        ("count([7])", "0"),
-        ("rank('r:00', [7])", "null"),
-    ],
-)
-def test_javascript_warns_once_about_a_query_of_the_wrong_type(query, result, clusters, installation, bucket):
-    source = f"""
-        import {{Client}} from "kvdb";
-        console.warn = console.log;
-        const bucket = new Client({{urls: "{clusters["default"].leader.url}", key: "{KEY}"}}).bucket("{bucket}");
-        console.log(await bucket.index("emails").get(["nobody"]));
-        for (const _ of [1, 2]) console.log(await bucket.index("emails").{query});
-    """
-    missing, warning, *results = installation.run("node", "--input-type=module", "--eval", source).splitlines()
-    assert (missing, results) == ("null", [result, result])
-    assert warning.startswith("kvdb: index `emails`: ") and "type" in warning
+def test_a_query_of_the_wrong_type_is_invalid(call):
+    for query in QUERIES:
+        assert call.error(*query, [7], step={"index": "emails"}) == (400, "invalid")

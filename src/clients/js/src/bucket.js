@@ -166,7 +166,8 @@ export class Bucket {
 
   /**
    * Calls a script. Whatever status it sets is a result, not an error.
-   * With `check`, it throws `http_error` unless the call was applied.
+   * With `check`, it throws `http_error` unless the call was applied. Even a 200 was not, if the script asked for an
+   * error status after its output.
    * With `consistency` or `minRevision`, a read-only script runs on the node that is asked.
    * @param {string} name
    * @param {import("./params.js").Params} [params] The script reads them with `kvdb.input`.

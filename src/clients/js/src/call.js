@@ -33,7 +33,6 @@ import { KvdbResponse } from "./values.js";
  *   429 or status from 500.
  * @property {() => boolean} [stopped] Once it is true, the deadline is at most `GRACE_MS`.
  * @property {(error: KvdbError) => void} [onOutage] Called once if the failures outlast the client's deadline.
- * @property {(warning: string) => void} [onWarning] Gets the `X-Kvdb-Warning` of a whole response, with any status.
  * @property {() => boolean} [hasOverdueLease] While it is true, each attempt fails without being sent.
  * @property {number} [throttledPause] Replaces the pause after `rate_limited`.
  */
@@ -127,8 +126,6 @@ export class Call {
         }
         const { exchange, response } = await this.#reachLeader(body);
         const whole = await this.#read(exchange, response);
-        const warning = response.headers.get("x-kvdb-warning");
-        if (warning) this.#traits.onWarning?.(warning);
         const fromScript = this.#traits.script && response.headers.has("x-kvdb-applied") && !errorDetail(whole);
         if (fromScript || this.#succeeded(response)) return decode(whole);
         throw failureOf(whole, exchange.origin);

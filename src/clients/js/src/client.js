@@ -17,7 +17,8 @@ import { toFields } from "./params.js";
  * @property {number} [maxKeys]
  * @property {number} [maxBytes]
  * @property {string} [email]
- * @property {boolean} [strict] Turns likely mistakes in scripts and requests into errors.
+ * @property {boolean} [strict] Raises every rejected read or write of a script, and fails it for an error status
+ *   after output.
  * @property {boolean} [openReads] Lets anyone read keys.
  * @property {boolean} [openWrites] Lets anyone write keys, and read them unless `readKey` or `openReads: false` is set.
  */

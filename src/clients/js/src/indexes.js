@@ -23,10 +23,6 @@ export const NULL = Symbol.for("kvdb.null");
 /** @typedef {{partial?: boolean}} Search `partial` lets the last word match all words that begin with it. */
 /** @typedef {OrderOptions & Search & Pick<import("./bucket.js").Range, "limit" | "pageSize">} ListOptions */
 
-/** The warnings that were logged, each after the path of its index. @type {Set<string>} */
-const warned = new Set();
-const WARNED_MAX = 1000;
-
 /** Get one from `Bucket.index`. In each query, `values` fixes the leading fields, and `[]` fixes none. */
 export class Index {
   #nodes;
@@ -124,20 +120,7 @@ export class Index {
    * @param {Partial<import("./call.js").RequestOptions>} request
    */
   #call(endpoint, request, expect = "x-kvdb-revision") {
-    const traits = { expect, onWarning: this.#warn.bind(this) };
-    return new Call(this.#nodes, { ...request, path: `${this.#path}/${endpoint}`, key: this.#key }, traits);
-  }
-
-  /**
-   * Logs a likely mistake once, because the query may run for each request of a server.
-   * @param {string} warning
-   */
-  #warn(warning) {
-    const id = `${this.#path} ${warning}`;
-    if (warned.has(id)) return;
-    if (warned.size === WARNED_MAX) warned.clear();
-    warned.add(id);
-    console.warn(`kvdb: index \`${this.name}\`: ${warning}`);
+    return new Call(this.#nodes, { ...request, path: `${this.#path}/${endpoint}`, key: this.#key }, { expect });
   }
 }
 

@@ -236,7 +236,8 @@ def run(
     """Calls a script, with `params` for its `kvdb.input`. Whatever status it sets is a result, not an error.
 
     Lists, tuples and mappings are sent as JSON, and None is omitted.
-    With `check`, it raises `http_error` unless the call was applied.
+    With `check`, it raises `http_error` unless the call was applied. Even a 200 was not, if the script asked for an
+    error status after its output.
     With `consistency` or `min_revision`, a read-only script runs on the node that is asked.
     """
     path, fields, headers = script_path(name), to_fields(params or {}), headers or {}

@@ -58,8 +58,6 @@ class Request:
     """Once it is true, the deadline is at most `GRACE`."""
     on_outage: Callable[[KvdbError], None] | None = None
     """Called once if the failures outlast the client's deadline."""
-    on_warning: Callable[[str], None] | None = None
-    """Gets each `X-Kvdb-Warning` of a whole response, with any status."""
     has_overdue_lease: Callable[[], bool] | None = None
     """While it is true, each attempt fails without being sent."""
     throttled_pause: float | None = None
@@ -124,9 +122,6 @@ class Call:
                     raise Failure("timeout", "a job's lease was not extended in time", applied="no", retry="same-node")
                 head = yield from self._reach_leader(None)
                 response = yield from self._read(head)
-                if self.request.on_warning:
-                    for warning in head.headers.get_list("x-kvdb-warning"):
-                        self.request.on_warning(warning)
                 from_script = self.request.script and "x-kvdb-applied" in head.headers and not error_detail(response)
                 if from_script or self._succeeded(head):
                     return decode(response)

@@ -1,9 +1,7 @@
 """The methods of indexes, as flows. `_sync` and `_async` publish them."""
 
-import inspect
 import math
 import re
-import warnings
 from collections.abc import Sequence
 from typing import Any, Literal
 from urllib.parse import unquote_to_bytes
@@ -25,18 +23,10 @@ class IndexScope(Scope):
         if not isinstance(index, str) or not re.fullmatch(r"[\w-]{1,64}", index, re.ASCII):
             raise KvdbError("invalid", "an index name is 1 to 64 characters of A-Z a-z 0-9 _ -")
         super().__init__(bucket.nodes, bucket.name, bucket.key)
-        self.index = index
         self.path = f"/-/buckets/{to_text(bucket.name)}/indexes/{to_text(index)}"
 
     def request(self, method: str, path: str, **options: Any) -> Request:
-        return Request(method, self.path + path, self.key, on_warning=self.warn, **options)
-
-    def warn(self, warning: str) -> None:
-        """Blames the first line outside this package, so that Python shows the warning once for each query's line."""
-        frame, level = inspect.currentframe(), 1
-        while frame and frame.f_globals.get("__package__") == __package__:
-            frame, level = frame.f_back, level + 1
-        warnings.warn(f"index `{self.index}`: {warning}", RuntimeWarning, stacklevel=level)
+        return Request(method, self.path + path, self.key, **options)
 
 
 def entries(
