@@ -254,6 +254,26 @@ def test_the_request_form(page, console, app):
     expect(form.locator("pre")).to_contain_text("héllo")
 
 
+def test_an_error_status_after_output_shows_that_nothing_was_committed(page, console, app):
+    late = 'kvdb.set("note", 1) kvdb.say("no funds") kvdb.exit(409)'
+    app.put_script("api", f'if kvdb.req.path == "/late" then {late} end kvdb.say("fine")')
+    console.open(page, app.route("app"))
+    form = field(page, "Request")
+    field(page, "Path and query").fill("/notes")
+    button(page, "Send").click()
+    expect(form.locator("pre")).to_have_text("fine")
+    expect(form.get_by_role("alert")).to_have_count(0)
+
+    field(page, "Path and query").fill("/late")
+    field(page, "Method").select_option("POST")
+    button(page, "Dry run").click()
+    expect(form.get_by_role("alert")).to_contain_text("its writes are discarded")
+    button(page, "Send").click()
+    confirm(page, "Send")
+    expect(form.get_by_role("alert")).to_contain_text("Nothing was committed")
+    assert app.get("note").status_code == 404
+
+
 def test_saving_a_pushed_script_warns(page, console, app):
     console.open(page, app.route("scripts", "work"))
     field(page, "Source").fill("print(1)")

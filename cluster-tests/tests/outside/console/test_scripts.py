@@ -67,16 +67,28 @@ def test_a_script_is_written_fixed_tried_and_rolled_back(page, console, bucket):
     assert bucket.scripts() == {}
 
 
-def test_warnings_appear_after_a_save_and_in_the_log(page, console, bucket):
+def test_a_save_rejects_a_hazard_and_warns_of_a_likely_mistake(page, console, bucket):
     console.open(page, bucket.route("scripts"))
     button(page, "New script").click()
     field(page, "Script name").fill("typos")
-    field(page, "Source").fill('print("hello", nmae)\nlocal order = {id = kvdb.incr("ids")}')
+    field(page, "Source").fill('print("hello")\nprint(kvdb.get("order").id)')
     button(page, "Save").click()
-    expect(page.get_by_role("alert")).to_contain_text(["nmae", "its error, and the sum"])
+    expect(page.get_by_role("alert")).to_contain_text("whose fields are nil")
+    expect(page.locator(".error-line")).to_have_text("2")
+    assert bucket.scripts() == {}
+
+    field(page, "Source").fill('print("hello", nmae)\nlocal order = {cents = amout}')
+    button(page, "Save").click()
+    expect(page.get_by_role("alert")).to_contain_text(["nmae", "amout"])
     expect(button(page, "Go to line 2")).to_be_visible()
 
-    bucket.call("POST", "/scripts/typos")
+
+def test_the_log_can_be_limited_to_warnings(page, console, bucket):
+    take = 'local queue = require("@kvdb/queue") queue.take("q") print("hello") kvdb.abort(409)'
+    bucket.put_script("push", 'require("@kvdb/queue").push("q", "payload")')
+    bucket.put_script("take", take)
+    bucket.call("POST", "/scripts/push")
+    assert bucket.request("POST", "/scripts/take").status_code == 409
     console.open(page, bucket.route("logs"))
     expect(page.locator(".log-line")).to_have_count(2)
     field(page, "Level").select_option("warn")
@@ -152,7 +164,7 @@ def test_a_dry_run_says_which_parts_are_shortened(page, console, bucket):
 
 def test_a_saved_script_is_called_by_the_page_and_by_its_command(page, console, bucket):
     seen = 'kvdb.var["q[]"] .. "|" .. kvdb.req.headers["x-note"] .. "|" .. kvdb.req.body'
-    bucket.put_script("shop/echo", f'kvdb.set("seen", {seen}) kvdb.incr("calls") kvdb.say("done")')
+    bucket.put_script("shop/echo", f'print(kvdb.set("seen", {seen})) print(kvdb.incr("calls")) kvdb.say("done")')
     text = "'$(exit 1)` <b> \"!\\"
     console.open(page, bucket.route("scripts", "shop/echo"))
     field(page, "Source").fill("error('not saved')")

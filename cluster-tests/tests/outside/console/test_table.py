@@ -153,20 +153,18 @@ def test_queries_keep_large_integers_and_search_for_digits(page, console, bucket
         expect(keys(page)).to_have_text([key])
 
 
-def test_a_query_of_the_wrong_type_shows_the_warning(page, console, bucket):
+def test_a_query_of_the_wrong_type_shows_the_error(page, console, bucket):
     users = add_users(bucket, 2)
     add_index(bucket, "by_age", "age")
-    warning = field(page, "Records").get_by_role("alert")
-    for query, found in [('match=["200"]', []), ('end="200"', users[::-1])]:
+    error = field(page, "Records").get_by_role("alert")
+    for query in ('match=["200"]', 'end="200"'):
         console.open(page, bucket.route("table") + f"?index=by_age&{query}")
-        expect(total(page)).to_have_text(f"{len(found)} matches")
-        expect(keys(page)).to_have_text(found)
-        sent = bucket.call("GET", f"~/indexes/by_age/keys?{query}").headers["x-kvdb-warning"]
-        expect(warning).to_have_text(sent.replace("`", ""))
+        expect(error).to_contain_text("type")
+        expect(keys(page)).to_have_count(0)
     field(page, "age below").fill("200")
     button(page, "Show").click()
     expect(keys(page)).to_have_text(users[1:])
-    expect(warning).to_have_count(0)
+    expect(error).to_have_count(0)
 
 
 def test_a_refused_count_leaves_the_rows(page, console, bucket):

@@ -30,7 +30,8 @@ const ACCESS = {
   write_key: { noun: "writes", flag: "open_writes", right: "write and delete keys" },
   read_key: { noun: "reads", flag: "open_reads", right: "read keys" },
 };
-export const STRICT_EFFECT = "Likely mistakes in scripts and requests are errors.";
+export const STRICT_EFFECT =
+  "Every rejected read or write of a script raises an error, and an error status after output fails the call.";
 
 /** @param {Bucket} bucket @param {AbortSignal} signal */
 export function accessSection(bucket, signal) {
@@ -191,7 +192,7 @@ async function setKey(bucket, policy, name, isSet, verb) {
 function strictCard(bucket, policy) {
   const verb = policy.strict ? "Turn off" : "Turn on";
   const toggle = button(verb, () => toggleStrict(bucket, policy, verb), { name: `${verb} strict mode` });
-  const state = policy.strict ? `On. ${STRICT_EFFECT}` : "Off. Likely mistakes in scripts are logged as warnings.";
+  const state = policy.strict ? `On. ${STRICT_EFFECT}` : "Off. A script may handle a rejected read or write itself.";
   return card("Strict mode", policy.has_secret_key && toggle, h("p", "pad muted", state));
 }
 
@@ -199,8 +200,8 @@ function strictCard(bucket, policy) {
 async function toggleStrict(bucket, policy, verb) {
   const strict = !policy.strict;
   const effect = strict
-    ? "Calls that work today may fail. Look for warnings in the log first."
-    : "Scripts that rely on it continue after a failed write, and commit the rest.";
+    ? "Scripts that test the error of a read or write, or that ignore an unmet if_absent, fail at the rejection."
+    : "Scripts that ignore an unmet if_absent, or look at an error, continue after it and commit the rest.";
   const run = () => changePolicy(bucket, policy, [], { strict });
   if (await ask({ title: `${verb} strict mode?`, body: h("p", {}, effect), verb, danger: true, run })) rebuild();
 }

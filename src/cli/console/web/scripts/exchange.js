@@ -18,6 +18,7 @@ const BODY_BYTES_MAX = 1 << 20;
 const TIMEOUT_MS = 30_000;
 /** A page cannot set these. The relay removes the prefix. */
 const RENAMED = /^(cookie|origin|referer)$/;
+const LATE_ERROR = "Nothing was committed: the script asked for an error status after its output.";
 
 /** @param {string} path @param {string} query */
 export const withQuery = (path, query) => (query ? `${path}?${query}` : path);
@@ -30,11 +31,15 @@ export async function exchange({ method, target, headers, body }) {
   const response = await relay(target, { ...init, signal: AbortSignal.timeout(TIMEOUT_MS) });
   const took = duration((performance.now() - start) / 1000);
   const { bytes, isWhole } = await readSome(response);
-  const isUnknown = response.headers.get("x-kvdb-applied") === "unknown";
+  const applied = response.headers.get("x-kvdb-applied");
+  // An app's read is never applied.
+  const isAppRead = target.startsWith("/~") && ["GET", "HEAD", "OPTIONS"].includes(method);
+  const isDiscarded = applied === "no" && response.status < 400 && !isAppRead;
   const rejected = response.headers.get("x-kvdb-refused-writes");
   return [
     h("div", "row", statusBadge(response.status), h("span", "hint", took)),
-    isUnknown && notice("danger", UNKNOWN_OUTCOME),
+    applied === "unknown" && notice("danger", UNKNOWN_OUTCOME),
+    isDiscarded && notice("danger", LATE_ERROR),
     rejected && notice("warning", `${count(Number(rejected), "write")} of this call failed. See Failures.`),
     !isWhole && notice("info", "This is only the start of the response."),
     bytes && showBody(bytes),

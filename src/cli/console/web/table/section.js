@@ -7,9 +7,8 @@ import { number } from "../lib/format.js";
 import { successive } from "../lib/tasks.js";
 import { show, tableLink } from "../router.js";
 import { form, input, select } from "../ui/controls.js";
-import { clearErrors, empty, load, notice } from "../ui/feedback.js";
+import { clearErrors, empty, load } from "../ui/feedback.js";
 import { card, pageButtons } from "../ui/layout.js";
-import { showMessage } from "../ui/text.js";
 import { indexFilter, prefixFilter } from "./filter.js";
 import { indexCard } from "./indexes.js";
 import { recordTable } from "./records.js";
@@ -164,12 +163,11 @@ class TableSection {
       if (isRetry) this.#count();
       isRetry = true;
       try {
-        const { items, next, warning } = await readPage(this.#bucket, query, signal);
+        const { items, next } = await readPage(this.#bucket, query, signal);
         if (!signal.aborted) this.#next = next;
-        const caution = warning && h("div", "slot", notice("warning", showMessage(warning)));
-        if (items.length > 0) return [caution, recordTable(this.#bucket.name, items)];
+        if (items.length > 0) return recordTable(this.#bucket.name, items);
         const advice = query.index ? 'Check the types too: 7 is a number, and "7" a string.' : "Try a shorter prefix.";
-        return [caution, empty("table", "No record matches", advice)];
+        return empty("table", "No record matches", advice);
       } finally {
         // After a link to a later page, the one before it is unknown.
         const back = query.cursor && trail().length === 0 ? "First" : "Previous";

@@ -12,7 +12,7 @@ import { percentEncode, toArray } from "../lib/bytes.js";
  * @typedef {Partial<Record<"prefix" | "index" | "match" | "start" | "end" | "reverse" | "cursor", Bytes>>} Query
  */
 /** @typedef {{key: Bytes, value: Bytes}} Item */
-/** @typedef {{items: Item[], next?: Bytes, warning?: string}} Page */
+/** @typedef {{items: Item[], next?: Bytes}} Page */
 
 const PAGE = 50;
 const WITH_VALUES = { values: true, format: "jsonl" };
@@ -25,8 +25,7 @@ export async function readPage(bucket, query, signal) {
   if (!query.index) return readPrefix(bucket, query, signal);
   const paging = { ...WITH_VALUES, limit: PAGE, reverse: Boolean(query.reverse), cursor: optional(query.cursor) };
   const response = await callIndex(bucket, query, "keys", paging, signal);
-  const [next, warning] = ["x-kvdb-cursor", "x-kvdb-warning"].map((name) => response.headers.get(name) ?? undefined);
-  return { items: parseItems(response.text()), next, warning };
+  return { items: parseItems(response.text()), next: response.headers.get("x-kvdb-cursor") ?? undefined };
 }
 
 /** @param {Bucket} bucket @param {Query} query @param {AbortSignal} signal */
