@@ -67,7 +67,7 @@ def generate(random, size):
             query += "&clock=1"
         if example and name.startswith(("kvdb.", "index:")):
             query += f"&object={name.removeprefix('kvdb.')}"
-        label = f"{name}({', '.join(arguments)}) in a {kind}"
+        label = f"{name}({', '.join(arguments)}) in a {kind}{', as in examples.txt' if example else ''}"
         cases.append(Case(label, [request(kind, query)], example_of=name if example else None))
 
     for name, arguments in examples():

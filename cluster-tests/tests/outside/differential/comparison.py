@@ -85,7 +85,10 @@ def compare(case, release, candidate):
             if new["headers"].get("x-kvdb-applied") == "yes" and "idempotency-replayed" not in new["headers"]:
                 break
         elif old["status"] != new["status"]:
-            found.append((f"response {n}/status", old["status"], (new["status"], new["body"])))
+            found.append((f"response {n}/status", old["status"], (new["status"], candidate.failure(new))))
+            # What is stored differs for the same reason.
+            if new_stored is None:
+                break
         else:
             found += changes(f"response {n}", old, new, seconds)
     else:

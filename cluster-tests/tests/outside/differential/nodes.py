@@ -154,6 +154,11 @@ class Node(Server):
     def current_revision(self):
         return self.send(Request("HEAD", "/app/a", [OWNER]))["headers"].get("x-kvdb-revision")
 
+    def failure(self, response):
+        """Returns the text of an error response. An app shows its visitors only the request's ID."""
+        entries = self.manage("GET", f"{API}/logs?level=error&request={response['headers']['x-kvdb-request-id']}")
+        return entries[-1]["message"] if entries else response["body"]
+
     def observe(self, case):
         """Returns the responses, and what is stored afterwards if the case wrote."""
         responses = [self.send(request) for request in case.requests]

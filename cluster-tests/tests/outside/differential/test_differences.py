@@ -19,9 +19,24 @@ SEED = int(os.environ.get("SEED") or 1)
 SIZE = int(os.environ.get("KVDB_TEST_SIZE") or 1)
 MANUAL = Path(__file__).resolve().parents[4] / "docs/reference/lua-api.md"
 
-# Intended changes since the latest release, as (pattern of the case, pattern of the place, reason).
+# Intended changes since the latest release, as (pattern of the case, pattern of "PLACE: NEW VALUE", reason).
 # Each also belongs in docs/releases.md. Empty the list after a release.
-INTENDED = []
+INTENDED = [
+    # The anchor excludes the valid calls of examples.txt.
+    (rf"^({functions})\(.* in a \w+$", rf"/status: \({status}, .*({message})", reason)
+    for functions, status, message, reason in [
+        (r"(kvdb\.|index:)[\w.]+", 500, "has too many arguments", "A surplus argument fails."),
+        (r"kvdb\.(get|json\.get|delete|incr)", 500, "options are a table|is no option of", "Unknown options fail."),
+        (r"(kvdb\.|index:)[\w.]+", 500, "it is not a finite number", "NaN and infinity are no texts."),
+        (r"(kvdb\.|index:)[\w.]+|string\.format", 500, "may have lost digits", "A float from 2^53 is not exact."),
+        (r"kvdb\.get", 400, "a key ", "An error that the script does not look at is raised."),
+        (r"kvdb\.(incr|exit|list|json\.list)", 500, "is nil", "An explicit nil does not select the default."),
+        (r"index:\w+", 400, "another type|matches all records", "A query of the wrong type fails."),
+        (r"kvdb\.hmac", 500, '"sha1", "sha256" or "sha512"', "An unsupported hash fails."),
+        (r"string\.pack", 500, "cannot store this number exactly", "Integers are packed exactly."),
+        (r"os\.date", 500, "time zone|IANA name|in seconds|the call failed", "It takes a zone, and no milliseconds."),
+    ]
+]
 
 WITHOUT_EXAMPLE = {
     "error": "It never returns. The examples of pcall and xpcall call it.",
@@ -84,7 +99,10 @@ def test_what_worked_in_the_release_is_unchanged(run):
     unintended = [
         str(found)
         for found in run.differences
-        if not any(re.search(case, found.case) and re.search(place, found.place) for case, place, _ in INTENDED)
+        if not any(
+            re.search(case, found.case) and re.search(change, f"{found.place}: {found.new}")
+            for case, change, _ in INTENDED
+        )
     ]
     if unintended:
         pytest.fail("\n".join([f"{len(unintended)} differences:", *unintended[:100]]), pytrace=False)
