@@ -468,7 +468,7 @@ check_example() {
         incr)     expect "n$n $name" 200 "visitors today: $turn" ;;
         delete)   expect "n$n $name" 200 "" ;;
         list)     expect "n$n $name" 200 "msg:1=first${nl}msg:2=second" ;;
-        scope)    expect "n$n $name" 200 "scope prefix: ${nl}scope permissions: *${nl}error setting: *" ;;
+        scope)    expect "n$n $name" 200 "scope prefix: ${nl}scope permissions: *" ;;
         counter)  expect "n$n $name" 200 "$turn" ;;
         session_store) expect "n$n $name" 200 "????????-*" ;;
         leaderboard)   expect "n$n $name" 200 '*"rank":1*' ;;

@@ -122,7 +122,7 @@ pub struct PolicyLine {
     /// E-mail address of the owner.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub email: Option<String>,
-    /// The rule set of a strict bucket.
+    /// 1 for a strict bucket.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub strict: Option<u32>,
     /// The names of the keys that it had.
@@ -387,7 +387,7 @@ impl PolicyLine {
             max_keys: policy.max_keys,
             max_bytes: policy.max_bytes,
             email: policy.email.clone(),
-            strict: policy.strict,
+            strict: policy.strict.then_some(1),
             keys: keys.map(|(name, _)| name.to_owned()).collect(),
             secrets: Vec::new(),
             rolled_back: BTreeMap::new(),

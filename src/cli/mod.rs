@@ -87,7 +87,7 @@ fn run(cli: Cli) -> Result<ExitCode, CliError> {
         Command::Start(start) => start::run(*start),
         Command::Bench(bench) => bench::run(&cli.connection, &bench),
         Command::Lock(lock) => lock.run(&cli.connection),
-        Command::Author(command) => command.run(),
+        Command::Author(command) => command.run(&cli.connection),
         Command::Cert(cert) => cert.run().map(|()| ExitCode::SUCCESS),
         Command::Manual(manual) => manual.print(Cli::command()).map(|()| ExitCode::SUCCESS),
         Command::Client(command) => {

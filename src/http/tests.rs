@@ -382,7 +382,7 @@ async fn a_request_with_too_large_a_head_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_list_says_when_the_default_limit_cut_it() {
+async fn a_list_without_a_limit_is_whole() {
     let edge = HttpLayer::start(Options::default()).await;
     edge.bucket("id=b").await;
     let fill = "for i = kvdb.var.from, kvdb.var.to do kvdb.set(string.format('k%05d', i), 'v') end";
@@ -393,16 +393,14 @@ async fn a_list_says_when_the_default_limit_cut_it() {
             edge.request(&format!("GET /b/scripts/fill?from={from}&to={}", from + 999)).await;
         assert_eq!(filled.status, 200, "{}", filled.body);
     }
-    for (n, truncated) in [(10_000, ""), (10_001, "true")] {
+    for n in [10_000, 10_001] {
         assert_eq!(edge.send(&format!("PUT /b/k{n:05}"), &[], "v").await.status, 200);
         let list = edge.request("GET /b/").await;
-        assert_eq!((list.status, list.header("x-kvdb-truncated")), (200, truncated), "{n}");
-        assert_eq!(list.body.lines().count(), 10_000);
+        assert_eq!((list.status, list.header("x-kvdb-truncated")), (200, ""), "{n}");
+        assert_eq!(list.body.lines().count(), n);
     }
-    assert_eq!(edge.request("GET /b/?limit=10").await.header("x-kvdb-truncated"), "");
-    assert_eq!(edge.request("GET /b/?start=k00002").await.header("x-kvdb-truncated"), "");
     assert_eq!(edge.request("GET /b/?cursor=x").await.status, 400);
-    let first = edge.request("GET /b/").await;
+    let first = edge.request("GET /b/?limit=10000").await;
     let last = edge.request(&format!("GET /b/?cursor={}", first.header("x-kvdb-cursor"))).await;
     assert_eq!(last.brief(), "200 k10001\n");
     assert_eq!((last.header("x-kvdb-cursor"), last.header("x-kvdb-truncated")), ("", ""));

@@ -13,6 +13,7 @@ use kvdb_engine::script::{self, DEFINITIONS, Finding, Linter};
 
 use super::folder::{CONFIG, Folder, Local, SCRIPTS, TESTS};
 use super::problem::Problem;
+use crate::cli::terminal::connection::Connection;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{count, note, report};
 
@@ -22,9 +23,10 @@ pub(super) const EXAMPLES: &str = "\
 Examples:
   kvdb check
   kvdb check ./shop --no-types
+  kvdb check --bucket shop --key S     the scripts that a bucket stores
 
 It compiles scripts and tests, and checks app.toml, the names below `kvdb`, routes, and each literal index and `require`. \
-Misspelled globals and misplaced results are warnings, or errors with `strict = true` in app.toml. \
+Code that an upload rejects is an error. A line that can fail when it runs, such as with a misspelled global, gets a warning. \
 Third-party code under scripts/vendor/ is only compiled. If luau-lsp is installed, that checks the types.";
 
 #[derive(Debug, Args)]
@@ -35,10 +37,16 @@ pub(crate) struct Check {
     /// Do not run luau-lsp.
     #[arg(long)]
     no_types: bool,
+    /// Check the scripts of a running bucket instead, and exit with 1 for any finding. Needs its secret key.
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["dir", "no_types"])]
+    bucket: Option<String>,
 }
 
 impl Check {
-    pub(super) fn run(self) -> Result<()> {
+    pub(super) fn run(self, connection: &Connection) -> Result<()> {
+        if let Some(bucket) = &self.bucket {
+            return super::stored_check::run(connection, bucket);
+        }
         let mut folder = Folder::of_app(&self.dir)?;
         folder.skipped.iter().for_each(|remark| note(remark));
         let modules = test_modules(&mut folder, &self.dir)?;
@@ -51,17 +59,9 @@ impl Check {
         problems.extend(lint_schedules(&folder));
         problems.extend(compile(&tests)?);
         problems.extend(lint(&tests, &modules.into_keys().collect())?);
-        let mistakes =
-            [likely_mistakes(&folder.scripts, &[]), likely_mistakes(&tests, &["test"])].concat();
-        let hazards = hazards(&folder);
-        hazards.iter().for_each(|problem| problem.print(Level::WARNING));
-        let verdict = if mistakes.is_empty() && hazards.is_empty() { "problems" } else { "errors" };
-        match folder.config.strict {
-            true => problems.extend(mistakes.into_iter().map(|own| {
-                own.with_note("scripts/vendor/ and a line `--!nolint` exempt a library")
-            })),
-            false => mistakes.iter().for_each(|problem| problem.print(Level::WARNING)),
-        }
+        let warnings = [warnings(&folder), likely_mistakes(&tests, &["test"])].concat();
+        warnings.iter().for_each(|problem| problem.print(Level::WARNING));
+        let verdict = if warnings.is_empty() { "problems" } else { "errors" };
         fail_on(&problems)?;
         let paths: Vec<_> =
             own(&folder.scripts).chain(&tests).map(|(_, local)| &*local.path).collect();
@@ -94,7 +94,16 @@ pub(super) fn errors(folder: &Folder) -> Result<Vec<Problem>> {
     };
     let config = folder.config.check(|name| folder.scripts.contains_key(name), has_file).err();
     let config = config.map(|error| in_config(folder, &error.to_string()));
-    Ok(config.into_iter().chain(check_endpoints(folder)).chain(compile(&folder.scripts)?).collect())
+    let in_sources = findings(&folder.scripts, |_, source| script::source_errors(source));
+    let in_sources = in_sources
+        .into_iter()
+        .map(|own| own.with_note("if the code is right, add a line `--!nolint`"));
+    Ok(config
+        .into_iter()
+        .chain(check_endpoints(folder))
+        .chain(compile(&folder.scripts)?)
+        .chain(in_sources)
+        .collect())
 }
 
 /// A problem at the line of `app.toml` that its message quotes.
@@ -142,7 +151,7 @@ pub(super) fn lint_config(folder: &Folder) -> Vec<Problem> {
     patterns.chain(unused).map(|message| in_config(folder, &message)).collect()
 }
 
-/// Finds schedules that run, but not as they seem to. They stop no push: the schedule is valid.
+/// Finds schedules that run, but not as they seem to.
 pub(super) fn lint_schedules(folder: &Folder) -> Vec<Problem> {
     let jobs =
         folder.config.jobs.iter().filter_map(|(name, job)| {
@@ -183,16 +192,13 @@ pub(super) fn lint(
     Ok(findings(scripts, |name, source| linter.lint(name, source, modules)))
 }
 
-/// Finds what is only a warning, even in a strict app.
-fn hazards(folder: &Folder) -> Vec<Problem> {
+/// Finds what may be meant, and so stops nothing.
+fn warnings(folder: &Folder) -> Vec<Problem> {
     let patterns = folder.config.triggers.iter().filter(|(_, own)| own.prefix.contains(['*', '{']));
     let patterns = patterns.map(|(name, own)| {
         in_config(folder, &format!("trigger `{name}` may cover nothing: the prefix {:?} is literal text, and no pattern", own.prefix))
     });
-    findings(&folder.scripts, |_, source| script::likely_hazards(source))
-        .into_iter()
-        .chain(patterns)
-        .collect()
+    likely_mistakes(&folder.scripts, &[]).into_iter().chain(patterns).collect()
 }
 
 fn likely_mistakes(scripts: &BTreeMap<String, Local>, provided: &[&str]) -> Vec<Problem> {
@@ -220,11 +226,7 @@ fn findings(
 
 /// Prints the likely mistakes in an app's scripts. They stop nothing, because such a script may work.
 pub(super) fn warn_of_mistakes(folder: &Folder) {
-    let hazards = hazards(folder);
-    likely_mistakes(&folder.scripts, &[])
-        .iter()
-        .chain(&hazards)
-        .for_each(|problem| problem.print(Level::WARNING));
+    warnings(folder).iter().for_each(|problem| problem.print(Level::WARNING));
 }
 
 /// Prints problems, and fails if there are any.

@@ -15,6 +15,7 @@ mod pull;
 mod push;
 mod pushes;
 mod secret;
+mod stored_check;
 mod test;
 pub(super) mod upload;
 mod watcher;
@@ -23,7 +24,7 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 
-use super::terminal::connection::no_connection;
+use super::terminal::connection::{Connection, no_connection};
 use super::terminal::error::CliError;
 pub(super) use host::Host;
 pub(super) use pull::Pull;
@@ -44,7 +45,7 @@ pub(super) enum AuthorCommand {
     #[command(after_help = test::EXAMPLES, args(no_connection()))]
     Test(test::Test),
     /// Find mistakes in an app without running it.
-    #[command(after_help = check::EXAMPLES, args(no_connection()))]
+    #[command(after_help = check::EXAMPLES)]
     Check(check::Check),
     /// Write the definitions of the script API for editors.
     #[command(after_help = init::TYPES_EXAMPLES, args(no_connection()))]
@@ -52,12 +53,12 @@ pub(super) enum AuthorCommand {
 }
 
 impl AuthorCommand {
-    pub(super) fn run(self) -> Result<ExitCode, CliError> {
+    pub(super) fn run(self, connection: &Connection) -> Result<ExitCode, CliError> {
         match self {
             AuthorCommand::Test(test) => return test.run(),
             AuthorCommand::Init(init) => init.run()?,
             AuthorCommand::Dev(dev) => dev.run()?,
-            AuthorCommand::Check(check) => check.run()?,
+            AuthorCommand::Check(check) => check.run(connection)?,
             AuthorCommand::Types(types) => types.run()?,
         }
         Ok(ExitCode::SUCCESS)

@@ -56,7 +56,7 @@ impl Push {
         folder.skipped.iter().for_each(|remark| note(remark));
         check::fail_on(&check::errors(&folder)?)?;
         check::warn_of_mistakes(&folder);
-        check::lint_schedules(&folder).iter().for_each(|problem| problem.print(Level::WARNING));
+        check::fail_on(&check::lint_schedules(&folder))?;
         let stored = client.app(&self.bucket).await.map_err(|error| match error {
             // More roles may read an app than push one.
             ClientError::Refused { reason: Some(ErrorReason::RoleMissing), .. } => {

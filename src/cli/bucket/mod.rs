@@ -179,7 +179,7 @@ pub(super) struct Policy {
     /// Address of the owner, kept with the policy.
     #[arg(long, value_name = "ADDRESS")]
     email: Option<String>,
-    /// Turn likely mistakes in scripts and requests into errors; --strict=false ends that.
+    /// Raise every rejected read or write of a script, even one that it would handle; --strict=false ends that.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     strict: Option<bool>,
     /// Let anonymous callers read keys; --open-reads=false ends that.
@@ -407,6 +407,6 @@ fn print_info(info: &BucketInfo) -> Result<()> {
         ("signing", format!("{} keys", info.signing_keys)),
         ("email", info.email.clone().unwrap_or_default()),
     ];
-    fields.extend(info.strict_rules.map(|rules| ("strict", format!("rule set {rules}"))));
+    fields.extend(info.strict.then(|| ("strict", "yes".to_owned())));
     print_record(&fields)
 }

@@ -157,7 +157,7 @@ impl Tally {
         }
         for (response, _) in &parsed {
             self.answered += 1;
-            self.failed += usize::from(response.status >= 400);
+            self.failed += usize::from(response.status >= 400 || response.applied == Applied::No);
             self.unknown += usize::from(response.applied == Applied::Unknown);
             self.waiting.pop_front();
         }

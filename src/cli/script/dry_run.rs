@@ -97,7 +97,11 @@ impl Try {
             ));
         }
         let source = read(&self.file)?;
-        for warning in script::describe_mistakes(&String::from_utf8_lossy(&source)) {
+        let text = String::from_utf8_lossy(&source);
+        let rejection = script::check_source(&self.file, &text)
+            .err()
+            .map(|error| format!("an upload would fail: {error}"));
+        for warning in rejection.into_iter().chain(script::describe_mistakes(&text)) {
             note(&format!("warning: {warning}"));
         }
         let report = client.try_request(&self.bucket, &self.request(&source, &args)?).await?;
@@ -118,7 +122,7 @@ impl Try {
                 .iter()
                 .for_each(|remark| note(remark));
         }
-        Ok(ExitCode::from(u8::from(ran.status >= 400)))
+        Ok(ExitCode::from(u8::from(ran.status >= 400 || ran.error.is_some())))
     }
 
     fn request(&self, source: &[u8], args: &[(String, String)]) -> Result<DryRunRequest> {

@@ -247,6 +247,12 @@ fn print_response(answer: &Response) -> Result<ExitCode> {
         }
         return Ok(ExitCode::from(1));
     }
+    if answer.headers.get(kvdb_core::api::paths::APPLIED).is_some_and(|applied| applied == "no")
+        && answer.status.is_success()
+    {
+        note("the script asked for an error status after its output, so nothing was written");
+        return Ok(ExitCode::from(1));
+    }
     if let Some(location) = answer.headers.get(http::header::LOCATION) {
         note(&format!("{}: {}", answer.status, location.to_str().unwrap_or_default()));
     }

@@ -298,7 +298,7 @@ pub struct NewBucket {
     /// Maximum size of all keys and values, in bytes; 0: the limit of the node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_bytes: Option<u64>,
-    /// True to turn likely mistakes in scripts and requests into errors.
+    /// True to raise every rejected read or write of a script, and to fail it for an error status after output.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub strict: Option<bool>,
     /// True to let anyone read keys. A new bucket that has any access key is closed otherwise.
@@ -399,9 +399,7 @@ pub struct BucketInfo {
     /// True if the bucket is strict.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub strict: bool,
-    /// The number of a strict bucket's rule set.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub strict_rules: Option<u32>,
+
     /// True if it serves only its owner.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub disabled: bool,

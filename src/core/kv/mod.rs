@@ -36,6 +36,7 @@ pub mod index;
 pub mod jobs;
 pub mod moves;
 pub mod triggers;
+pub mod zones;
 
 pub use access::{authority, last_use, named_token, rotation, token};
 pub use app::{app_config, file, headers, hosts, push, push_history, retired, secrets, web};

@@ -17,9 +17,7 @@ use super::permission::{Execute, Grant, Permission};
 use crate::encoding;
 use crate::error::{Error, Result};
 
-/// The rule set that a bucket gets when it becomes strict. It keeps that one, even if a later release has more rules.
-pub const STRICT_RULES: u32 = 1;
-/// The layout of a policy that has a rule set.
+/// The layout of a strict bucket's policy, which appends a number.
 const STRICT_LAYOUT: u8 = 6;
 
 /// The SHA-256 of a key. It is stored in place of the key.
@@ -111,9 +109,9 @@ pub struct Policy {
     pub max_bytes: u64,
     /// Email address of the bucket's owner.
     pub email: Option<String>,
-    /// The rule set, if the bucket is strict. [`Policy::encode`] appends it.
+    /// True if the bucket is strict. [`Policy::encode`] stores it.
     #[serde(skip)]
-    pub strict: Option<u32>,
+    pub strict: bool,
 }
 
 /// A key that tokens are signed with. It has a number, so that setting an old key again does not make its old
@@ -198,11 +196,12 @@ impl PolicyPatch {
         Ok(policy)
     }
 
-    /// Returns true if it names a key for reading or writing, even an empty one, or closes one of those rights.
+    /// Returns true if it names a key for reading or writing, even an empty one, closes one of those rights, or opens only reads.
     pub fn restricts(&self) -> bool {
         self.write_key.is_some()
             || self.read_key.is_some()
             || [self.open_writes, self.open_reads].contains(&Some(false))
+            || (self.open_reads.is_some() && self.open_writes.is_none())
     }
 
     /// Changes the policy of an existing bucket.
@@ -258,9 +257,7 @@ impl PolicyPatch {
             policy.read_key = Some(NO_READER);
         }
         self.apply_rights(policy, is_new)?;
-        if let Some(is_strict) = self.strict {
-            policy.strict = is_strict.then_some(policy.strict.unwrap_or(STRICT_RULES));
-        }
+        policy.strict = self.strict.unwrap_or(policy.strict);
         if let Some(new) = self.signing_key.as_deref() {
             let old = policy.signing_key.take();
             let number = policy.signing_keys + 1;
@@ -364,13 +361,13 @@ impl fmt::Debug for Credential {
 impl Policy {
     /// Encodes the policy's row.
     pub fn encode(&self) -> Result<Vec<u8>> {
-        encoding::encode_extended(STRICT_LAYOUT, self, self.strict)
+        encoding::encode_extended(STRICT_LAYOUT, self, self.strict.then_some(1_u32))
     }
 
     /// Decodes the policy's row.
     pub fn decode(row: &[u8]) -> Result<Self> {
-        let (policy, strict) = encoding::decode_extended("policy", STRICT_LAYOUT, row)?;
-        Ok(Policy { strict, ..policy })
+        let (policy, added) = encoding::decode_extended::<_, u32>("policy", STRICT_LAYOUT, row)?;
+        Ok(Policy { strict: added.is_some(), ..policy })
     }
 
     fn set_first_secret_key(&mut self, key: KeyHash) {

@@ -25,8 +25,11 @@ pub struct Response {
     /// The version of the key that was written or read.
     pub version: Option<u64>,
     /// The writes are kept although the status is 400 or above, because the script called `kvdb.commit()`.
-    /// Below 400 they are always kept.
     pub committed: bool,
+    /// The error status that a script has asked for after its output. It is not sent, but the writes are discarded. Such an
+    /// answer is never recorded.
+    #[serde(skip)]
+    pub late_error: Option<u16>,
     /// This answer was recorded by an earlier call with the same idempotency key.
     #[serde(skip)]
     pub idempotency_replayed: bool,
@@ -36,7 +39,12 @@ impl Response {
     /// Returns true if the call took effect. A call that did not may be sent again under the same idempotency
     /// key.
     pub fn is_completed(&self) -> bool {
-        self.status < 400 || self.committed
+        self.asked_status() < 400 || self.committed
+    }
+
+    /// The status that the script meant, even if it came too late to be sent.
+    pub fn asked_status(&self) -> u16 {
+        self.late_error.unwrap_or(self.status)
     }
 
     /// A response with status 200 and a JSON body.

@@ -185,7 +185,7 @@ impl Context<'_> {
             Some(effect) => {
                 let result = result.map(|answer| Response {
                     revision,
-                    committed: answer.committed || (answer.status >= 400 && has_own_writes),
+                    committed: answer.committed || (answer.asked_status() >= 400 && has_own_writes),
                     ..answer
                 });
                 let command = self.command(&overlay, now, Some(replaced), effect);

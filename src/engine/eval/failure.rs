@@ -19,7 +19,7 @@ pub(super) fn check_status(answer: &Response) -> Result<()> {
     let output =
         String::from_utf8_lossy(answer.body.get(..OUTPUT_QUOTED_MAX).unwrap_or(&answer.body));
     Err(Error::Script {
-        message: format!("the script ended with status {} {}", answer.status, output)
+        message: format!("the script ended with status {} {}", answer.asked_status(), output)
             .trim_end()
             .to_owned(),
         traceback: None,

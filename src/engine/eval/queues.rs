@@ -26,7 +26,7 @@ pub(super) fn note_failed_takes(
     let error = match &report.result {
         Ok(answer) if answer.is_completed() => None,
         // A script may put a job back by rejecting the call.
-        Ok(Response { status: ..500 | 503, .. })
+        Ok(Response { status: ..500 | 503, late_error: None | Some(..500 | 503), .. })
         | Err(Error::Conflict(_) | Error::PreconditionFailed(_) | Error::Forbidden(_))
             if !report.txn.is_strict()? =>
         {
@@ -40,7 +40,8 @@ pub(super) fn note_failed_takes(
         }
         Ok(answer) => {
             let body = report.secrets.mask(&answer.body).into_owned().into();
-            check_status(&Response { status: answer.status, body, ..Response::default() }).err()
+            check_status(&Response { status: answer.asked_status(), body, ..Response::default() })
+                .err()
         }
         Err(
             Error::NotInMemory | Error::Quota { .. } | Error::Lease(LeaseConflict::LockLost, _),

@@ -3,30 +3,31 @@
 use std::cell::{Cell, LazyCell, RefCell, RefMut};
 
 use bytes::Bytes;
-use kvdb_core::error::Result;
+use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::{Key, Permission, Transaction, index};
-use mlua::{Lua, Table, Value};
+use mlua::{Lua, Table};
 
 use super::call::PreparedCall;
 use super::keeper::Keeper;
 use super::limits::Limits;
-use super::log::WARNING_PREFIX;
+
 use super::luau::budget::{Budget, OrMessage};
 use super::luau::cache::Cache;
 use super::luau::layout::Layout;
 use super::luau::raw::Argument;
 use super::luau::shapes::Shapes;
-use super::luau::stack::{innermost, raise, script_line};
+use super::luau::stack::{innermost, raise};
 
+use super::arguments;
+use super::end_checks::EndChecks;
 use super::profile::Profile;
 use super::random::{History, Random};
 use super::rejection::Rejections;
 use super::session::{Session, writes};
-use super::strict::Warnings;
-use super::{arguments, numbers};
 
-/// Maximum calls of [`Host::advise`] that make a warning, repeated ones included.
-const ADVICE_MAX: u32 = 256;
+/// The functions whose rejections are about the caller's data or rights, as are those of records and indexes. Others get 500.
+const WITH_OWN_STATUS: [&str; 7] =
+    ["access_token", "delete", "expire", "get", "incr", "list", "set"];
 
 /// The state that host functions share.
 pub(super) struct Host {
@@ -41,7 +42,9 @@ pub(super) struct Host {
     /// `kvdb.req.headers`, for as long as it is empty so that its reads can be observed.
     pub(super) lazy_headers: RefCell<Option<Table>>,
     /// Not in the session, which a function may hold while it reports an error.
-    pub(super) warnings: RefCell<Warnings>,
+    pub(super) end_checks: RefCell<EndChecks>,
+    /// True if every rejected read or write raises, and an error status after output fails the call.
+    pub(super) is_strict: Cell<bool>,
     pub(super) rejections: RefCell<Rejections>,
     /// The same goes for what decoding JSON would lose: see `functions/json_origins.rs`.
     pub(super) json_origins: RefCell<Option<Table>>,
@@ -61,7 +64,8 @@ impl Host {
             layout: Cell::new(None),
             may_compile: Cell::new(true),
             lazy_headers: RefCell::default(),
-            warnings: RefCell::default(),
+            end_checks: RefCell::default(),
+            is_strict: Cell::new(false),
             rejections: RefCell::default(),
             json_origins: RefCell::default(),
             profile: RefCell::default(),
@@ -93,91 +97,19 @@ impl Host {
 
     /// Turns an error of the database into a message for the script, or ends the call: see
     /// [`Budget::or_message`].
-    fn or_message<T>(&self, result: Result<T>) -> mlua::Result<OrMessage<T>> {
-        if let Err(error) = &result {
-            if index::is_rejection(error) {
-                self.rejections.borrow_mut().by_index = Some(error.clone());
-            } else if self.is_strict() {
-                self.rejections.borrow_mut().raised = Some(error.clone());
-            }
+    pub(super) fn or_message<T>(&self, result: Result<T>) -> mlua::Result<OrMessage<T>> {
+        if let Err(error) = &result
+            && index::is_rejection(error)
+        {
+            self.rejections.borrow_mut().by_index = Some(error.clone());
         }
         self.budget.or_message(result)
     }
 
-    /// As [`Host::or_message`], for the result of a function that reads. Its error is doubtful, because it looks like a
-    /// missing key.
-    pub(super) fn read_or_message<T>(
-        &self,
-        lua: &Lua,
-        function: &str,
-        result: Result<T>,
-    ) -> mlua::Result<OrMessage<T>> {
-        let result = self.or_message(result)?;
-        if let Err(message) = &result {
-            let is_strict = self.is_strict();
-            let advice = if is_strict {
-                ""
-            } else {
-                ". It returned nil: check its error, or call `kvdb.strict()`"
-            };
-            self.warn_or_fail(lua, &format!("`kvdb.{function}`: {message}{advice}"))?;
-        }
-        Ok(result)
-    }
-
-    /// As [`Host::or_message`], for the result of a function that writes. Its error is also noted for the script's
-    /// author.
-    pub(super) fn write_or_message<T>(
-        &self,
-        lua: &Lua,
-        function: &str,
-        result: Result<T>,
-    ) -> mlua::Result<OrMessage<T>> {
-        if let Err(error) = &result {
-            if self.is_strict() {
-                return self.or_raise(lua, function, result).map(Ok);
-            }
-            self.session()?.refused_writes.note(lua, function, error);
-        }
-        self.or_message(result)
-    }
-
-    fn is_strict(&self) -> bool {
-        self.warnings.borrow().is_strict
-    }
-
-    /// Reports a [doubtful operation](super::strict): with an error in strict mode, and otherwise with a warning.
-    pub(super) fn warn_or_fail(&self, lua: &Lua, message: &str) -> mlua::Result<()> {
-        self.keeper.note_effect(lua);
-        if self.is_strict() { Err(raise(lua, message)) } else { self.warn(lua, message) }
-    }
-
-    /// Reports a doubtful operation that `kvdb.strict()` allows: with an error in a strict bucket, and otherwise with a warning.
-    pub(super) fn advise(&self, lua: &Lua, message: &str) -> mlua::Result<()> {
-        self.keeper.note_effect(lua);
-        if self.is_strict_bucket() {
-            return Err(raise(lua, message));
-        }
-        self.hint(lua, message)
-    }
-
-    /// Logs a warning that is no error in any mode, and has no other effect.
-    pub(super) fn hint(&self, lua: &Lua, message: &str) -> mlua::Result<()> {
-        if !self.wants_advice() {
-            return Ok(());
-        }
-        self.warnings.borrow_mut().advised += 1;
-        self.warning(lua, message)
-            .and_then(|line| self.session().map(|mut session| session.log.push_advice(&line)))
-    }
-
-    /// Returns false once a loop has caused so many warnings that making more would slow it down.
-    pub(super) fn wants_advice(&self) -> bool {
-        self.warnings.borrow().advised < ADVICE_MAX
-    }
-
-    pub(super) fn is_strict_bucket(&self) -> bool {
-        self.warnings.borrow().is_strict_bucket
+    /// Makes an error for a mistake of the client, which has the status 400 unless the script catches it.
+    pub(super) fn bad_request(&self, lua: &Lua, message: &str) -> mlua::Error {
+        self.rejections.borrow_mut().raised = Some(Error::invalid(message));
+        raise(lua, message)
     }
 
     /// Adds new reads and writes to the call's profile, and also time and steps if a sample is due.
@@ -191,29 +123,6 @@ impl Host {
         if is_due {
             profile.sample(place.clone(), self.budget.fuel_used());
         }
-    }
-
-    /// Reports a number that may be a rounded integer.
-    pub(super) fn check_exact(&self, lua: &Lua, value: &Value) -> mlua::Result<()> {
-        if numbers::may_be_rounded(value) {
-            self.warn_or_fail(lua, numbers::ROUNDED)
-        } else {
-            Ok(())
-        }
-    }
-
-    /// Logs a warning about the running line.
-    pub(super) fn warn(&self, lua: &Lua, message: &str) -> mlua::Result<()> {
-        self.warning(lua, message)
-            .and_then(|line| self.session().map(|mut session| session.log.push_warning(&line)))
-    }
-
-    fn warning(&self, lua: &Lua, message: &str) -> mlua::Result<String> {
-        self.keeper.note_effect(lua);
-        let mut line =
-            format!("{WARNING_PREFIX}{}: {message}", script_line(lua).unwrap_or_default());
-        self.session()?.secrets.values.mask_text(&mut line);
-        Ok(line)
     }
 
     /// The time of the call in milliseconds since 1970. It does not change while the script runs.
@@ -253,10 +162,14 @@ impl Host {
         key: Argument,
         permission: Permission,
     ) -> mlua::Result<OrMessage<Key>> {
-        let key = self.key_text(lua, function, key)?;
-        let key = self.session()?.key(key, permission);
+        let name = self.key_text(lua, function, key)?;
+        let key = self.session()?.key(name.clone(), permission);
         if writes(permission) {
-            self.write_or_message(lua, function, key)
+            // The scripting reference ends with such a write, whose error it ignores.
+            let is_by_own_scope = |_: &Error| {
+                self.session().is_ok_and(|session| session.only_own_scope_rejects(name, permission))
+            };
+            self.write_or_message(lua, function, key, is_by_own_scope)
         } else {
             self.read_or_message(lua, function, key)
         }
@@ -281,13 +194,21 @@ impl Host {
         Ok(())
     }
 
-    /// As [`Host::or_message`], but raises the message.
+    /// As [`Host::or_message`], but raises the message. If the script does not catch it, the response has the error's status.
     pub(super) fn or_raise<T>(
         &self,
         lua: &Lua,
         function: &str,
         result: Result<T>,
     ) -> mlua::Result<T> {
+        if let Err(error) = &result
+            && !index::is_rejection(error)
+            && (function.starts_with("json.")
+                || function.starts_with("index")
+                || WITH_OWN_STATUS.contains(&function))
+        {
+            self.rejections.borrow_mut().raised = Some(error.clone());
+        }
         self.or_message(result)?
             .map_err(|message| raise(lua, &format!("`kvdb.{function}`: {message}")))
     }

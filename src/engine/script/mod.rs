@@ -50,6 +50,7 @@
 
 mod arguments;
 mod call;
+mod end_checks;
 mod functions;
 mod hints;
 mod host;
@@ -69,11 +70,12 @@ mod random;
 mod rejected_writes;
 mod rejection;
 mod response;
+mod returned_errors;
 mod routes;
 mod scope;
 mod secrets;
 mod session;
-mod strict;
+
 mod suspension;
 #[cfg(test)]
 mod tests;
@@ -94,13 +96,14 @@ pub use observed::{Inputs, Observe, Observed};
 pub use modules::is_vendored;
 pub use random::Entropy;
 pub use rejected_writes::RejectedWrites;
-pub use strict::LIST_WARNING;
+
 pub use suspension::fetch::{Fetch, Fetched};
 pub use suspension::password::{HashCost, PasswordInput, PasswordResult};
 pub use suspension::{Resumed, Suspension};
-pub use tools::hazards::{describe_mistakes, likely_hazards};
-pub use tools::lint::{DEFINITIONS, Finding, Linter, unknown_indexes};
+pub use tools::finding::Finding;
+pub use tools::hazards::{check_source, source_errors};
+pub use tools::lint::{DEFINITIONS, Linter, unknown_indexes};
 pub use tools::location::Location;
-pub use tools::mistakes::likely_mistakes;
+pub use tools::mistakes::{describe_mistakes, late_error_statuses, likely_mistakes};
 pub use tools::test_file::{TestFiles, TestHost, TestRequest, TestResponse, TestRun};
 pub use vm::Vm;

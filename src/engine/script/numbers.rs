@@ -40,7 +40,8 @@ pub(super) fn install(lua: &Lua) -> mlua::Result<()> {
 
 /// Makes a Lua number of an integer if that is exact, else an [`Int64`].
 pub(super) fn integer(lua: &Lua, int: i64) -> mlua::Result<Value> {
-    if int.unsigned_abs() <= EXACT_MAX {
+    // A plain 2^53 may be a rounded 2^53 + 1.
+    if int.unsigned_abs() < EXACT_MAX {
         return Ok(Value::Integer(int));
     }
     let known: Table = lua.named_registry_value(KNOWN)?;
@@ -63,8 +64,8 @@ pub(super) fn number(lua: &Lua, number: Number) -> mlua::Result<Value> {
 }
 
 /// The finding about a number that [`may_be_rounded`].
-pub(super) const ROUNDED: &str = "an integer beyond 2^53 has become a float, and may have lost digits: keep it as a string, or as the \
-    int64 that JSON and `kvdb.incr` return";
+pub(super) const ROUNDED: &str = "a plain number from 2^53 to 2^64 may have lost digits: compute with `kvdb.muldiv` or with an \
+    int64, as from `kvdb.int64(\"1000000000000000000\")`, or keep it as a string";
 
 /// Returns true for a plain number in the range of 64-bit integers where floats have gaps.
 pub(super) fn may_be_rounded(value: &Value) -> bool {
@@ -73,6 +74,11 @@ pub(super) fn may_be_rounded(value: &Value) -> bool {
         Value::Number(float) => (EXACT_MAX as f64..=u64::MAX as f64).contains(&float.abs()),
         _ => false,
     }
+}
+
+/// Fails for a number that [`may_be_rounded`].
+pub(super) fn check_exact(lua: &Lua, value: &Value) -> mlua::Result<()> {
+    if may_be_rounded(value) { Err(raise(lua, ROUNDED)) } else { Ok(()) }
 }
 
 /// The integer of an [`Int64`].
@@ -172,12 +178,14 @@ impl UserData for Int64 {
 type Operator = fn(i128, i128) -> Option<i128>;
 
 /// Rounds down, like `//` in Lua.
-fn floor_div(a: i128, b: i128) -> Option<i128> {
+pub(super) fn floor_div(a: i128, b: i128) -> Option<i128> {
     if b < 0 { (-a).checked_div_euclid(-b) } else { a.checked_div_euclid(b) }
 }
 
 fn arithmetic(lua: &Lua, verb: &str, a: &Value, b: &Value, work: Operator) -> mlua::Result<Value> {
-    let result = work(operand(lua, verb, a)?, operand(lua, verb, b)?);
+    // A large divisor is a constant, as in `n // 1e18`.
+    let divisor = whole(b).filter(|_| verb == "divide").map(i128::from);
+    let result = work(operand(lua, verb, a)?, divisor.map_or_else(|| operand(lua, verb, b), Ok)?);
     match result.and_then(|int| i64::try_from(int).ok()) {
         Some(int) => integer(lua, int),
         None => Err(raise(lua, "the result does not fit in an int64")),
@@ -185,6 +193,7 @@ fn arithmetic(lua: &Lua, verb: &str, a: &Value, b: &Value, work: Operator) -> ml
 }
 
 fn operand(lua: &Lua, verb: &str, value: &Value) -> mlua::Result<i128> {
+    check_exact(lua, value)?;
     whole(value).map(i128::from).ok_or_else(|| reject(lua, verb, value))
 }
 

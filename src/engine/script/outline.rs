@@ -1,9 +1,10 @@
 //! Facts about a script's source that tell a mistake from an idiom. A running call needs them only after a doubtful operation.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 
 use kvdb_core::error::Error;
+use kvdb_core::kv::key_parts::is_integer;
 use mlua::Lua;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
@@ -12,9 +13,13 @@ use smol_str::SmolStr;
 use super::hints;
 use super::host::Host;
 use super::luau::bytecode::global_uses;
-use super::luau::calls::{Call, callee, calls, probed_names};
-use super::luau::lexer::{Token, line_finder, tokens};
+use super::luau::calls::{Call, callee, calls, probed_names, tested_names};
+use super::luau::lexer::{Located, Token, line_finder, tokens};
+use super::luau::results::Use;
 use super::luau::{compile, compiled, stack};
+use super::modules::is_vendored;
+use super::tools::finding::is_exempt;
+use super::tools::prefixes::open_prefixes;
 
 /// Maximum names in all cached outlines. Each takes about 64 bytes.
 const NAMES_MAX: u64 = 1 << 18;
@@ -26,11 +31,15 @@ const QUICK_SOURCE_BYTES_MAX: usize = 8 << 10;
 pub(super) struct Outline {
     /// The globals that the script reads by name, and neither assigns nor tests for.
     unassigned: BTreeSet<SmolStr>,
+    /// The most telling use of the global in each assignment, by its line and constant. `None` if it is never read.
+    assignments: BTreeMap<(usize, u32), Option<Use>>,
     /// The line and the name of each call, with the position of its last argument if that may expand to several values,
     /// and `usize::MAX` otherwise.
     calls: BTreeSet<(usize, SmolStr, usize)>,
     /// The lines that have such an argument.
     expanding: BTreeSet<usize>,
+    /// The line and the function of each use of a `kvdb.key` as a prefix without its final `:`.
+    open_prefixes: BTreeSet<(usize, SmolStr)>,
 }
 
 #[derive(Clone)]
@@ -38,7 +47,8 @@ struct ByNames;
 
 impl Weighter<[u8; 32], Arc<Outline>> for ByNames {
     fn weight(&self, _: &[u8; 32], outline: &Arc<Outline>) -> u64 {
-        (OVERHEAD + outline.unassigned.len() + outline.calls.len()) as u64
+        (OVERHEAD + outline.unassigned.len() + outline.assignments.len() + outline.calls.len())
+            as u64
     }
 }
 
@@ -52,14 +62,22 @@ impl Outline {
         let assigned: BTreeSet<_> =
             uses.iter().filter(|own| own.is_assignment).map(|own| own.name).collect();
         let (tokens, line_of) = (tokens(source), line_finder(source));
-        let mut probed = probed_names(&tokens);
+        let (mut optional, tested) = (optional_globals(&tokens), tested_names(&tokens));
         // Calling or indexing nil fails anyway, with a more exact hint.
-        probed.extend(tokens.windows(2).filter_map(|pair| match pair {
-            [(_, Token::Word(name)), (_, Token::Sign("." | "(" | "[" | ":"))] => Some(*name),
+        optional.extend(tokens.windows(2).filter_map(|pair| match pair {
+            [(_, Token::Word(name)), (_, Token::Sign("." | "(" | "[" | ":"))] => {
+                Some(*name).filter(|name| hints::is_foreign(name))
+            }
             _ => None,
         }));
-        let is_meant =
-            |name| assigned.contains(name) || (hints::is_foreign(name) && probed.contains(name));
+        let is_meant = |name| assigned.contains(name) || optional.contains(name);
+        let read: BTreeSet<_> =
+            uses.iter().filter(|own| !own.is_assignment).map(|own| own.name).collect();
+        let assignments = uses.iter().filter(|own| own.is_assignment).map(|own| {
+            let used = if tested.contains(own.name) { Use::Test } else { Use::Other };
+            ((own.line, own.constant), read.contains(own.name).then_some(used))
+        });
+        let assignments = assignments.collect();
         let unassigned = uses.iter().filter(|own| !is_meant(own.name)).map(|own| own.name.into());
         let describe = |call: Call| {
             let expands = matches!(
@@ -73,20 +91,37 @@ impl Outline {
                 if expands { call.arguments } else { usize::MAX },
             ))
         };
-        let calls: BTreeSet<_> = calls(&tokens).into_iter().filter_map(describe).collect();
+        let calls = calls(&tokens);
+        let open = open_prefixes(&tokens, &calls)
+            .into_iter()
+            .filter(|_| !is_exempt(source))
+            .flat_map(|found| found.uses);
+        let open_prefixes =
+            open.map(|(offset, function)| (line_of(offset), function.into())).collect();
+        let calls: BTreeSet<_> = calls.into_iter().filter_map(describe).collect();
         let expanding =
             calls.iter().filter(|(.., last)| *last < usize::MAX).map(|(line, ..)| *line).collect();
-        Outline { unassigned: unassigned.collect(), calls, expanding }
+        Outline { unassigned: unassigned.collect(), assignments, calls, expanding, open_prefixes }
     }
+}
+
+/// The globals that a source may read although they do not exist: switches that it tests, and those of other runtimes that it
+/// probes for.
+pub(super) fn optional_globals<'s>(tokens: &[Located<'s>]) -> BTreeSet<&'s str> {
+    let foreign = probed_names(tokens).into_iter().filter(|name| hints::is_foreign(name));
+    foreign.chain(tested_names(tokens)).collect()
 }
 
 /// The line of a script that is running.
 pub(super) struct Location(Arc<Outline>, usize);
 
 impl Location {
-    /// Returns `None` if no script of the bucket is running.
+    /// Returns `None` if no script of the bucket is running, or a third-party one, whose idioms are unknown.
     pub(super) fn running(host: &Host, lua: &Lua) -> mlua::Result<Option<Self>> {
-        let Some((name, line)) = stack::innermost(lua) else { return Ok(None) };
+        let Some((name, line)) = stack::innermost(lua).filter(|(name, _)| !is_vendored(name))
+        else {
+            return Ok(None);
+        };
         let Some(script) = host.session()?.modules.script(&name) else { return Ok(None) };
         let is_quick = || {
             script.source.len() <= QUICK_SOURCE_BYTES_MAX
@@ -107,6 +142,11 @@ impl Location {
     /// Returns true if the script reads a global by its name, and assigns it nowhere.
     pub(super) fn never_assigns(&self, global: &str) -> bool {
         self.0.unassigned.contains(global)
+    }
+
+    /// Tells how the script uses the global of an assignment. One in another script counts as tested.
+    pub(super) fn use_of_global(&self, line: usize, constant: u32) -> Option<Use> {
+        self.0.assignments.get(&(line, constant)).copied().unwrap_or(Some(Use::Test))
     }
 
     /// Returns true if the line calls a function with this name.
@@ -133,8 +173,27 @@ impl Location {
     }
 }
 
-/// Reports an argument that a function ignores, unless it is only a further result of another call.
-pub(super) fn advise_ignored(
+/// Returns true if the running line passes a `kvdb.key` to a function as a prefix that also covers longer names. Integers and
+/// UUIDs have a fixed width.
+pub(super) fn is_open_prefix(
+    host: &Host,
+    lua: &Lua,
+    function: &str,
+    prefix: &[u8],
+) -> mlua::Result<bool> {
+    let last = prefix.rsplit(|byte| *byte == b':').next().unwrap_or_default();
+    let is_uuid =
+        last.len() == 36 && last.iter().all(|byte| byte.is_ascii_hexdigit() || *byte == b'-');
+    if last.is_empty() || is_integer(last) || is_uuid {
+        return Ok(false);
+    }
+    Ok(Location::running(host, lua)?.is_some_and(|Location(outline, line)| {
+        outline.open_prefixes.contains(&(line, function.into()))
+    }))
+}
+
+/// Rejects an argument that a function ignores, unless it is only a further result of another call.
+pub(super) fn reject_ignored(
     host: &Host,
     lua: &Lua,
     function: &str,
@@ -142,7 +201,9 @@ pub(super) fn advise_ignored(
     message: impl FnOnce() -> String,
 ) -> mlua::Result<()> {
     match Location::running(host, lua)? {
-        Some(place) if !place.expands_into(function, position) => host.advise(lua, &message()),
+        Some(place) if !place.expands_into(function, position) => {
+            Err(stack::raise(lua, &message()))
+        }
         _ => Ok(()),
     }
 }

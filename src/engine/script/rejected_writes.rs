@@ -1,7 +1,6 @@
 //! The writes that a script was refused.
 //!
-//! A function that cannot write returns a message, and many scripts ignore it: they say "saved" where nothing was. So
-//! the author of the script learns of these messages in another way.
+//! A script that looks at such an error may still report success, so its author learns of them in another way.
 
 use std::fmt;
 

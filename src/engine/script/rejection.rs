@@ -7,7 +7,7 @@ use kvdb_core::kv::Secrets;
 /// The last rejection of each kind that a run has met.
 #[derive(Default)]
 pub(super) struct Rejections {
-    /// An error that strict mode or a built-in module has raised.
+    /// An error that a function or a built-in module has raised.
     pub(super) raised: Option<Error>,
     /// A write that an index has rejected.
     pub(super) by_index: Option<Error>,

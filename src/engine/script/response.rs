@@ -32,6 +32,8 @@ enum Ending {
 #[derive(Default)]
 pub(super) struct ResponseBuilder {
     status: Option<u16>,
+    /// The last error status that the script has asked for after output.
+    late_error: Option<u16>,
     headers: Vec<(String, String)>,
     pub(super) body: Vec<u8>,
     pub(super) commit: bool,
@@ -96,10 +98,12 @@ impl ResponseBuilder {
         self.status.unwrap_or(200)
     }
 
-    /// Sets the status, unless something was printed.
+    /// Sets the status, unless something was printed. An error discards the writes even then.
     pub(super) fn set_status(&mut self, status: u16) {
         if self.body.is_empty() {
             self.status = Some(status);
+        } else if status >= 400 {
+            self.late_error = Some(status);
         }
     }
 
@@ -145,10 +149,11 @@ impl ResponseBuilder {
         if self.header("content-type").is_none() {
             self.headers.push(content_type());
         }
-        let keep = status < 400 || self.commit;
+        let late_error = self.late_error.filter(|_| status < 400 && !self.commit);
+        let keep = (status < 400 && late_error.is_none()) || self.commit;
         let (headers, body) = (self.headers, self.body.into());
         let committed = self.commit && status >= 400;
-        (Response { status, headers, body, committed, ..Response::default() }, keep)
+        (Response { status, headers, body, committed, late_error, ..Response::default() }, keep)
     }
 }
 

@@ -20,6 +20,8 @@ struct Narrowed {
     wanted: Grant,
     /// The intersection of the grant and `wanted`.
     effective: Grant,
+    /// The key that the script has given as its prefix, if a `:` was appended to that. It belongs to the scope too.
+    whole_key: Option<Bytes>,
 }
 
 impl Scope {
@@ -33,7 +35,32 @@ impl Scope {
     }
 
     pub(super) fn check(&self, permission: Permission, key: &[u8]) -> Result<()> {
-        self.effective().check(permission, key)
+        match self.whole_key().is_some_and(|own| own == key) && self.is_granted(permission, key) {
+            true => self.effective().check(permission, &self.effective().prefix),
+            false => self.effective().check(permission, key),
+        }
+    }
+
+    /// Returns true if only the script's own narrowing can be against this, and not the `:` that was appended to its prefix.
+    pub(super) fn excludes_on_purpose(&self, permission: Permission, key: &[u8]) -> bool {
+        self.is_granted(permission, key)
+            && !self.whole_key().is_some_and(|own| key.starts_with(own))
+    }
+
+    /// Returns true if the script could do this without its own narrowing.
+    fn is_granted(&self, permission: Permission, key: &[u8]) -> bool {
+        self.grant.check(permission, key).is_ok()
+    }
+
+    fn whole_key(&self) -> Option<&Bytes> {
+        self.narrowed.as_ref()?.whole_key.as_ref()
+    }
+
+    /// The prefix as the script sees it.
+    pub(super) fn prefix(&self) -> &Bytes {
+        self.whole_key()
+            .filter(|key| key.starts_with(&self.grant.prefix))
+            .unwrap_or(&self.effective().prefix)
     }
 
     /// Narrows a prefix that the script wants to list to the keys that it may list.
@@ -49,6 +76,13 @@ impl Scope {
 
     pub(super) fn set_prefix(&mut self, prefix: Bytes) {
         self.narrow(|wanted| wanted.prefix = prefix);
+        self.narrowed.iter_mut().for_each(|narrowed| narrowed.whole_key = None);
+    }
+
+    /// Narrows the scope to a key and those that add further parts to it.
+    pub(super) fn set_whole_key(&mut self, key: Bytes) {
+        self.set_prefix([&key, &b":"[..]].concat().into());
+        self.narrowed.iter_mut().for_each(|narrowed| narrowed.whole_key = Some(key.clone()));
     }
 
     pub(super) fn set_permissions(&mut self, permissions: Vec<Permission>, execute: Execute) {
@@ -73,8 +107,10 @@ impl Scope {
 
     fn narrow(&mut self, change: impl FnOnce(&mut Grant)) {
         let grant = &self.grant;
-        let whole = || Box::new(Narrowed { wanted: grant.clone(), effective: grant.clone() });
-        let Narrowed { wanted, effective } = &mut **self.narrowed.get_or_insert_with(whole);
+        let whole = || {
+            Box::new(Narrowed { wanted: grant.clone(), effective: grant.clone(), whole_key: None })
+        };
+        let Narrowed { wanted, effective, .. } = &mut **self.narrowed.get_or_insert_with(whole);
         change(wanted);
         let is_wider = grant.prefix.starts_with(&wanted.prefix);
         // If neither prefix begins with the other, they have no key in common.

@@ -26,6 +26,8 @@ use super::suspension::Earlier;
 pub(super) struct Session {
     pub(super) txn: Box<Transaction>,
     pub(super) scope: Scope,
+    /// False if the script has the owner's permissions whoever calls it.
+    runs_as_caller: bool,
     pub(super) answer: ResponseBuilder,
     pub(super) modules: Modules,
     pub(super) log: Log,
@@ -52,7 +54,7 @@ pub(super) struct Session {
 
 impl Session {
     pub(super) fn begin(
-        PreparedCall { call, script, grant, seed, .. }: &PreparedCall,
+        PreparedCall { call, script, grant, seed, is_private }: &PreparedCall,
         txn: Box<Transaction>,
     ) -> Self {
         let earlier = call.resumed.begin();
@@ -60,6 +62,7 @@ impl Session {
             now: earlier.fetches.time().unwrap_or(txn.now().max(txn.clock())),
             txn,
             scope: Scope::new(grant.clone()),
+            runs_as_caller: !is_private && !script.mode.as_owner,
             answer: ResponseBuilder::default(),
             modules: Modules::new(call.name.clone(), Arc::clone(script)),
             log: Log::default(),
@@ -164,6 +167,14 @@ impl Session {
         self.check_writable(permission)?;
         self.scope.check(permission, key.bytes())?;
         Ok(key)
+    }
+
+    /// Returns true if the caller may write a key, and only the script's own `kvdb.scope` is against it.
+    pub(super) fn only_own_scope_rejects(&self, name: Bytes, permission: Permission) -> bool {
+        self.runs_as_caller
+            && self.check_writable(permission).is_ok()
+            && Key::parse(name)
+                .is_ok_and(|key| self.scope.excludes_on_purpose(permission, key.bytes()))
     }
 
     /// Fails if the permission is one to write, and the call is read-only.

@@ -10,7 +10,7 @@ use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::Transaction;
 use mlua::{Lua, Value};
 
-use super::call::{PreparedCall, Report};
+use super::call::{Handoff, PreparedCall, Report};
 use super::host::Host;
 use super::kind::CallKind;
 use super::limits::{Limits, Watchdog};
@@ -22,7 +22,7 @@ use super::messages;
 use super::random::History;
 use super::rejection::{Rejection, with_message};
 use super::session::Session;
-use super::strict::Warnings;
+
 use super::suspension::rerun::{self, Review};
 
 /// Number of calls after which a machine is replaced, so that nothing accumulates in it.
@@ -74,7 +74,7 @@ impl Vm {
     }
 
     /// Runs one call. The report returns the transaction with the writes to commit. There are none if the
-    /// script failed, aborted, or answered a status of 400 or above without `kvdb.commit()`.
+    /// script failed, aborted, or asked for a status of 400 or above without `kvdb.commit()`.
     pub fn run(
         &mut self,
         call: &PreparedCall,
@@ -110,9 +110,7 @@ impl Vm {
             Err(error) => return not_run(txn, error),
         };
         match txn.is_strict() {
-            Ok(is_strict) => {
-                *self.host.warnings.borrow_mut() = Warnings::begin(is_strict || is_trigger)
-            }
+            Ok(is_strict) => self.host.is_strict.set(is_strict || is_trigger),
             Err(error) => return not_run(txn, error),
         }
         machine.runs += 1;
@@ -200,12 +198,15 @@ impl Instance {
         let broken = is_fatal || ended.as_ref().is_err_and(is_out_of_memory);
         let ended = ended.map(|value| {
             if !session.answer.has_ended() {
-                host.warnings.borrow_mut().note_returned(&call.call.name, &value);
+                host.end_checks.borrow_mut().note_returned(&call.call.name, &value);
             }
         });
         let ended = outcome(host, lua, &mut session, fatal, ended);
         let handoff = session.answer.handoff.as_ref();
-        let ended = ended.and(host.warnings.take().settle(handoff, &mut session.log));
+        let checked = host.end_checks.take().finish(session.txn.key_writes > 0);
+        // A suspended call runs again.
+        let ended =
+            if matches!(handoff, Some(Handoff::Suspend(_))) { ended } else { ended.and(checked) };
         let review = Review::of(&session.earlier.fetches, &host.random, handoff);
         let broken = broken | session.fields.take().is_some_and(|fields| fields.clear().is_err());
         if let Some(profile) = host.profile.borrow_mut().as_mut() {

@@ -105,8 +105,7 @@ async fn run_main(
     let Some(rule) = rule.filter(|_| call.request.body.is_empty()) else {
         return Ok(group.run_app(call, txn).await);
     };
-    let (mut run, is_hit) =
-        server.node.services().cache.run_cached((app, rule), call, txn).boxed().await?;
+    let (mut run, is_hit) = server.node.services().cache.run_cached(app, call, txn).boxed().await?;
     let timing = if is_hit { r#"cache;desc="hit""# } else { r#"cache;desc="miss""# };
     if let Ok(answer) = &mut run.result {
         answer.headers.push(("server-timing".to_owned(), timing.to_owned()));

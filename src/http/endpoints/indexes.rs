@@ -30,7 +30,7 @@ const QUERY: Endpoint = Endpoint {
     needs: Needs::Bucket("`enumerate` and `read` on the index's prefix"),
     returns: &[json::<u64>("Count")],
     errors: &[IndexNotFound, IndexNotReady, KeyNotFound],
-    headers: &["X-Kvdb-Warning"],
+
     metric: "index_query",
     ..READ
 };
@@ -119,7 +119,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
             media(JSON, "IndexPage", || serde_json::json!({ "type": "array", "items": {} })),
             LINES,
         ],
-        headers: &["X-Kvdb-Cursor", "X-Kvdb-Truncated", "X-Kvdb-Warning"],
+        headers: &["X-Kvdb-Cursor", "X-Kvdb-Truncated"],
         handler: |server, head, _| index_queries::run(server, head, index_queries::list).boxed(),
         ..QUERY
     },
@@ -129,7 +129,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         path: "/-/buckets/{bucket}/indexes/{index}/record",
         parameters: &[MATCH, CONSISTENCY, MIN_REVISION],
         returns: &[BYTES, BINARY],
-        headers: &["ETag", "X-Kvdb-Key", "X-Kvdb-Warning"],
+        headers: &["ETag", "X-Kvdb-Key"],
         handler: |server, head, _| index_queries::run(server, head, index_queries::get).boxed(),
         ..QUERY
     },

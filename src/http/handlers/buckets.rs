@@ -36,7 +36,6 @@ const READ_ONLY: &[&str] = &[
     "has_write_key",
     "has_read_key",
     "signing_keys",
-    "strict_rules",
 ];
 /// Added to the error for a field of a policy in the query.
 pub(crate) const POLICY_ADVICE: &str =
@@ -219,8 +218,7 @@ fn describe(bucket: &BucketName, txn: &mut Transaction) -> Result<BucketInfo> {
         max_keys: policy.max_keys,
         max_bytes: policy.max_bytes,
         email: policy.email.clone(),
-        strict: policy.strict.is_some(),
-        strict_rules: policy.strict,
+        strict: policy.strict,
         disabled: policy.is_disabled(),
         has_secret_key: policy.secret_key.is_some(),
         has_write_key: policy.write_key.is_some(),

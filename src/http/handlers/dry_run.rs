@@ -82,7 +82,9 @@ fn report(ran: &DryRun) -> api::DryRun<'_> {
     let jobs =
         first_items(&ran.jobs, |(id, info)| id.len() + to_json(info).map_or(0, |json| json.len()));
     let (status, headers, body, error) = match &ran.result {
-        Ok(answer) => (answer.status, &answer.headers[..], &answer.body[..], None),
+        Ok(answer) => (answer.status, &answer.headers[..], &answer.body[..], answer.late_error.map(|status| {
+            format!("the script asks for the status {status} after its output, so its writes are discarded")
+        })),
         Err(error) => {
             (ErrorCode::of(error).status().as_u16(), &[][..], &[][..], Some(error.to_string()))
         }

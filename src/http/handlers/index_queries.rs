@@ -3,6 +3,7 @@
 use axum::response::Response;
 use http::header::ETAG;
 use http::{HeaderValue, StatusCode};
+
 use kvdb_core::api::paths;
 use kvdb_core::error::{Error, Failure, Missing, Result};
 use kvdb_core::kv::index::{Paging, Query, Reader, Scalar};
@@ -13,7 +14,7 @@ use super::indexes::name;
 use super::list::writer::Writer;
 use crate::request::head::RequestHead;
 use crate::response::consistency::{parse_consistency, with_age};
-use crate::response::failure::error_response;
+
 use crate::response::format::Format;
 use crate::response::{self, CURSOR, JSON, Outcome, TRUNCATED, respond};
 use crate::server::state::ServerState;
@@ -49,15 +50,15 @@ pub(crate) async fn run(server: &ServerState, head: &RequestHead, read: Read) ->
         }
     };
     let revision = txn.read_revision();
-    let mut warning = None;
+
     let result = async {
         let grant = grant(&mut txn, &head.credential()?)?;
         let reader = Reader::open(&mut txn, &grant, name.as_str())?;
         let _permit = server.admission.admit_list(txn.bucket()).await?;
         let Found { mut response, .. } = tokio::task::block_in_place(|| {
             let found = read(head, &reader, &mut txn);
-            warning = find_wrong_type(head, &reader, &mut txn, &found);
-            found
+            find_wrong_type(head, &reader, &mut txn, &found)
+                .map_or(found, |why| Err(Error::invalid(why)))
         })?;
         response::set_revision(response.headers_mut(), revision);
         Ok(response)
@@ -67,15 +68,10 @@ pub(crate) async fn run(server: &ServerState, head: &RequestHead, read: Read) ->
         Error::ScriptLimit { max, .. } => Error::Oversized(format!("a query is limited to {max}")),
         error => error,
     });
-    let outcome =
-        with_age(server, head, outcome.map_err(|error| Failure::at(revision, error)), age);
-    let Some(warning) = warning else { return outcome };
-    let mut response = outcome.unwrap_or_else(|failure| error_response(head, &failure));
-    response.headers_mut().insert(paths::WARNING, HeaderValue::from_static(warning));
-    Ok(response)
+    with_age(server, head, outcome.map_err(|error| Failure::at(revision, error)), age)
 }
 
-/// Makes the checks of `kvdb.index` in scripts. A check that fails gives no warning, because it must not change the result.
+/// Makes the checks of `kvdb.index` in scripts. A check that cannot be made leaves the result as it is.
 fn find_wrong_type(
     head: &RequestHead,
     reader: &Reader,

@@ -38,7 +38,7 @@ use self::stream::stream_list;
 use self::walk::Stop;
 use crate::request::head::RequestHead;
 use crate::response::consistency::{parse_consistency, with_age};
-use crate::response::{self, CURSOR, Outcome, TRUNCATED, respond};
+use crate::response::{self, CURSOR, Outcome, respond};
 use crate::server::state::ServerState;
 
 /// Bytes of a list that are written before its answer begins.
@@ -69,7 +69,7 @@ async fn list_response(
     let fail = |error| Failure { error, revision: Some(revision) };
     let txn = check_permission(txn, &query.range, query.values, credential).await.map_err(fail)?;
     let permit = server.admission.admit_list(txn.bucket()).await.map_err(fail)?;
-    let (format, has_limit) = (query.format, query.has_limit);
+    let format = query.format;
     let listing = Listing::new(txn, query, permit);
     let (listing, stop) = listing.write_until(HEAD_BYTES).await.map_err(fail)?;
     let (listing, cursor) = listing.find_cursor(stop).await.map_err(fail)?;
@@ -79,10 +79,6 @@ async fn list_response(
     if let Some(cursor) = cursor {
         let text = HeaderValue::from_str(&cursor.to_text()?);
         headers.insert(CURSOR, text.map_err(|e| Error::Internal(format!("a cursor: {e}")))?);
-        // A client that set a limit knows that there may be more.
-        if !has_limit {
-            headers.insert(TRUNCATED, HeaderValue::from_static("true"));
-        }
     }
     *response.body_mut() = make_body(server, head, listing, stop).map_err(fail)?;
     Ok(response)

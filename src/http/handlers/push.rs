@@ -96,6 +96,9 @@ fn parse(body: &[u8], replaces: Option<u64>, cluster: String) -> Result<Push> {
             max: MESSAGE_BYTES_MAX as u64,
         });
     }
+    for (name, job) in &sent.config.jobs {
+        job.check_meaning().map_err(|error| about("job", &name.to_string(), &error))?;
+    }
     let (mut scripts, mut files) = (BTreeMap::new(), BTreeMap::new());
     for (name, script) in sent.scripts {
         let (name, content) =
@@ -134,7 +137,9 @@ fn parse_script(
     PushedScript { source, sha256 }: PushedScript,
 ) -> Result<(ScriptName, Content<String>)> {
     let name = ScriptName::parse(name)?;
-    source.iter().try_for_each(|source| script::check(&name, source))?;
+    source.iter().try_for_each(|source| {
+        script::check(&name, source).and_then(|()| script::check_source(name.as_str(), source))
+    })?;
     Ok((name, content(source, sha256, "source")?))
 }
 

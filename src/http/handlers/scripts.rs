@@ -46,7 +46,12 @@ pub(crate) async fn upload(
     check_owner(server, head).await?;
     let source = compile(head, name, &body).await?;
     let is_checked = !script::is_vendored(name.as_str());
-    let check = move || Ok((if is_checked { warnings(&source) } else { Vec::new() }, source));
+    // An import must restore whatever was stored.
+    let rejected_as = (!head.has_media_type(kvdb_core::api::EXPORTED_SOURCE)).then(|| name.clone());
+    let check = move || {
+        rejected_as.iter().try_for_each(|name| script::check_source(name.as_str(), &source))?;
+        Ok((if is_checked { warnings(&source) } else { Vec::new() }, source))
+    };
     let (warnings, source) = with_compiler(head, check).await?;
     let operation = Operation::PutScript { name: name.clone(), source, mode, condition };
     let mut answer = server.execute(head, &body, operation).await?;

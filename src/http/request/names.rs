@@ -16,8 +16,19 @@ use super::text::is_off;
 
 /// Ignoring these never weakens a request: it is linearizable anyway, and `format` also applies to errors.
 const HARMLESS: [&str; 4] = ["consistency", "min_revision", "format", "values"];
-const CACHE_BUSTERS: [&str; 8] =
-    ["t", "ts", "v", "cb", "nocache", "cachebust", "cachebuster", "rand"];
+const CACHE_BUSTERS: [&str; 11] = [
+    "t",
+    "ts",
+    "timestamp",
+    "v",
+    "cb",
+    "nocache",
+    "cachebust",
+    "cachebuster",
+    "r",
+    "rand",
+    "random",
+];
 /// The names of other stores and of the command line, with their equivalents.
 const FOREIGN: [(&[&str], &str); 8] = [
     (&["keep_ttl"], "only `kvdb.set` in a script can keep a key's expiry"),
@@ -190,7 +201,9 @@ impl Ignored {
             }
             let exact = KNOWN.iter().find(|known| known.name == name);
             let known = exact.or_else(|| {
-                KNOWN.iter().find(|known| is_spelling_of(name, &known.name, OTHER_TYPO_BYTES_MIN))
+                let is_meant =
+                    |known: &&Known| is_spelling_of(name, &known.name, OTHER_TYPO_BYTES_MIN);
+                KNOWN.iter().find(is_meant).filter(|_| !name.starts_with('_'))
             });
             if let Some(Known { name, is_flag, remedy }) = known
                 && !matches!(others, Others::Ignored | Others::Passed)

@@ -186,6 +186,7 @@ pub(crate) fn from_result(result: CallResult) -> Outcome {
 pub(crate) fn from_call_response(answer: kv::Response) -> Result<Response> {
     let status = StatusCode::from_u16(answer.status)
         .map_err(|_| Error::Internal(format!("status {}", answer.status)))?;
+    let applied = answer.is_completed();
     // These statuses have no body. HTTP/2 would send one all the same, and so would HTTP/1.1 with 205.
     let body = if matches!(answer.status, 204 | 205 | 304) { Bytes::new() } else { answer.body };
     let is_type = |(name, _): &&(String, String)| name == CONTENT_TYPE.as_str();
@@ -207,7 +208,7 @@ pub(crate) fn from_call_response(answer: kv::Response) -> Result<Response> {
     if answer.idempotency_replayed {
         headers.insert(REPLAYED, HeaderValue::from_static("true"));
     }
-    let applied = answer.status < 400 || answer.committed;
+
     Ok(with_applied(response, if applied { Applied::Yes } else { Applied::No }))
 }
 

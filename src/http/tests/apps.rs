@@ -73,20 +73,24 @@ async fn a_stream_has_the_headers_of_its_script_but_its_own_type() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn programs_of_0_3_get_the_raw_path_and_keep_their_cron_steps() {
+async fn an_app_gets_the_raw_path() {
     let edge = HttpLayer::private(Environment::default()).await;
-    let scripts = json!({"tick": {"source": ""}, "api": {"source":
-        "kvdb.schedule('tick', nil, {id = 't', cron = '0 */48 * * *'}) kvdb.print(kvdb.req.path, ' ', kvdb.req.raw_path)"}});
-    let config = json!({"main": "api", "jobs": {"j": {"script": "tick", "cron": "*/90 * * * *"}}});
-    edge.as_owner(
-        "PUT /-/buckets/b/app",
-        &json!({"config": config, "scripts": scripts, "files": {}}).to_string(),
-    )
-    .await;
+    edge.push(json!({}), "kvdb.print(kvdb.req.path, ' ', kvdb.req.raw_path)").await;
     assert_eq!(
         edge.request("POST /~b/%7Ekim/%c3%a9").await.brief(),
         "200 /~kim/%C3%A9 /%7Ekim/%c3%a9"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cron_step_beyond_its_field_is_rejected() {
+    let edge = HttpLayer::private(Environment::default()).await;
+    let config = json!({"jobs": {"j": {"script": "tick", "cron": "*/90 * * * *"}}});
+    let push = json!({"config": config, "scripts": {"tick": {"source": ""}}, "files": {}});
+    let pushed = edge.send("PUT /-/buckets/b/app", &[OWNER], &push.to_string()).await;
+    assert!(pushed.status == 400 && pushed.body.contains("the step 90"), "{}", pushed.brief());
+    edge.push(json!({}), "kvdb.schedule('api', nil, {id = 't', cron = '0 */48 * * *'})").await;
+    assert_eq!(edge.request("POST /~b/").await.status, 500);
     assert!(edge.as_owner("GET /-/buckets/b/logs", "").await.body.contains("the step 48"));
 }
 

@@ -84,16 +84,20 @@ async fn callers_that_differ_in_one_input_share_no_response() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_log_says_once_what_a_handler_lacks_or_why_it_is_not_cached() {
+async fn a_cached_handler_fails_if_it_reads_what_is_not_listed() {
+    let edge = HttpLayer::private(Environment::default()).await;
+    for (input, name) in [("headers.accept", "`accept`"), ("cookies.id", "cookie `id`")] {
+        edge.push_cached(&format!("kvdb.print(kvdb.req.{input})")).await;
+        assert_eq!(edge.send("GET /~b/page", &[JSON], "").await.status, 500, "{input}");
+        assert!(edge.as_owner("GET /-/buckets/b/logs", "").await.body.contains(name), "{input}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_says_once_why_a_handler_is_not_cached() {
     let edge = HttpLayer::private(Environment::default()).await;
     for (source, outcome, warning) in [
-        (
-            "assert(not (kvdb.req.headers.accept or kvdb.var.remote_addr))",
-            " hit",
-            "`accept` is always nil",
-        ),
         ("kvdb.live()", " miss", "a live query"),
-        ("kvdb.live() assert(not kvdb.req.cookies.id)", " miss", "cookie `id` is always nil"),
         ("kvdb.now()", " miss", "in milliseconds"),
         ("kvdb.uuid()", " miss", "a random value"),
         ("kvdb.log('x')", " miss", "logs a line"),

@@ -12,7 +12,7 @@ impl HttpLayer {
     }
 
     async fn is_strict(&self) -> bool {
-        self.as_owner("GET /b?policy", "").await.body.contains(r#""strict":true,"strict_rules":1"#)
+        self.as_owner("GET /b?policy", "").await.body.contains(r#""strict":true"#)
     }
 }
 
@@ -38,7 +38,7 @@ async fn a_push_undoes_only_its_own_setting() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cached_path_reports_each_input_that_it_lacks() {
+async fn a_cached_path_fails_for_each_input_that_it_lacks() {
     let edge = HttpLayer::private(Environment::default()).await;
     let cache = json!({"/": {"headers": ["x-lang"], "cookies": ["sid"]}});
     for (read, name) in [
@@ -46,16 +46,9 @@ async fn a_cached_path_reports_each_input_that_it_lacks() {
         ("req.headers['x-tenant']", "x-tenant"),
         ("req.cookies.theme", "theme"),
     ] {
-        assert_eq!(edge.change_policy("strict=false").await, 200);
         edge.push(json!({"cache": cache}), &format!("kvdb.print(kvdb.{read})")).await;
-        for outcome in ["miss", "miss", "hit"] {
-            let reply = edge.request(&format!("GET /~b/{name}")).await;
-            assert!(reply.header("server-timing").contains(outcome), "{read}");
-            assert_eq!(reply.header("vary"), "x-lang, Cookie");
-        }
-        assert!(edge.as_owner("GET /-/buckets/b/logs?level=warn", "").await.body.contains(name));
-        assert_eq!(edge.change_policy("strict=true").await, 200);
         assert_eq!(edge.request(&format!("GET /~b/{name}")).await.status, 500, "{read}");
+        assert!(edge.as_owner("GET /-/buckets/b/logs", "").await.body.contains(name));
     }
     edge.push(
         json!({"cache": cache}),
@@ -124,5 +117,61 @@ async fn an_expiry_changes_without_its_value() {
             (&*read.body, read.header("content-type"), read.header("x-kvdb-expires-at")),
             ("v", "image/png", expiry)
         );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upload_and_a_push_reject_a_source_that_an_import_and_a_rollback_restore() {
+    let edge = HttpLayer::private(Environment::default()).await;
+    let source = "local limit = 9223372036854775807";
+    let push = json!({"scripts": {"s": {"source": source}}, "files": {}}).to_string();
+    for (line, body) in [("PUT /b/scripts/s", source), ("PUT /-/buckets/b/app", &push)] {
+        let reply = edge.send(line, &[OWNER], body).await;
+        assert!(reply.status == 400 && reply.body.contains("`s` line 1"), "{}", reply.brief());
+    }
+    edge.as_owner("PUT /b/scripts/vendor/s", source).await;
+    let imported = edge
+        .send(
+            "PUT /b/scripts/s",
+            &[OWNER, ("content-type", kvdb_core::api::EXPORTED_SOURCE)],
+            source,
+        )
+        .await;
+    edge.as_owner("PUT /b/scripts/s", "return").await;
+    edge.as_owner(&format!("POST /b/scripts/s?rollback={}", imported.body), "").await;
+    assert_eq!(edge.as_owner("GET /b/scripts/s?source", "").await.body, source);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_error_status_after_output_is_not_applied_and_not_recorded() {
+    let edge = HttpLayer::private(Environment::default()).await;
+    let source = "kvdb.incr('n') kvdb.say('text') kvdb.exit(tonumber(kvdb.get('status') or 409))";
+    edge.as_owner("PUT /b/scripts/s", source).await;
+    assert!(
+        edge.as_owner("POST /b/scripts/", r#"{"run":"s"}"#)
+            .await
+            .body
+            .contains(r#""applied":"no""#)
+    );
+    for (applied, count) in [("no", 404), ("yes", 200)] {
+        let reply = edge.send("POST /b/scripts/s", &[OWNER, ("idempotency-key", "once")], "").await;
+        assert_eq!((&*reply.brief(), reply.header("x-kvdb-applied")), ("200 text\n", applied));
+        assert_eq!(edge.send("GET /b/n", &[OWNER], "").await.status, count);
+        edge.as_owner("PUT /b/status", "200").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watch_of_a_key_fails_while_a_longer_name_exists() {
+    let edge = HttpLayer::private(Environment::default()).await;
+    edge.push(json!({}), "kvdb.watch(kvdb.key('cart', kvdb.var.user))").await;
+    for key in ["cart:ann", "cart:ann:1", "cart:anna:1", "cart:bo", "cart:bo:1", "cart:kim2"] {
+        edge.as_owner(&format!("PUT /b/{key}"), "1").await;
+    }
+    for (user, status) in [("ann", 500), ("kim", 500), ("bo", 200)] {
+        let response = edge
+            .respond(&format!("GET /~b/?user={user}"), &[("accept", "text/event-stream")], "")
+            .await;
+        assert_eq!(response.status(), status, "{user}");
     }
 }

@@ -68,10 +68,6 @@ pub struct ViewRun {
     pub(crate) took: Duration,
     pub(crate) fuel: u64,
     pub(crate) has_logged: bool,
-    /// The headers that it has looked up, if the call observes them.
-    pub(crate) header_names: Vec<String>,
-    /// The cookies that it has looked up in vain.
-    pub(crate) missing_cookies: Vec<String>,
 }
 
 impl ViewRun {
@@ -87,8 +83,6 @@ impl ViewRun {
             took: Duration::ZERO,
             fuel: 0,
             has_logged: false,
-            header_names: Vec::new(),
-            missing_cookies: Vec::new(),
         }
     }
 }
@@ -157,9 +151,7 @@ impl Group {
             Err(error) => return not_run(error),
         };
         let (is_void, stats) = (report.is_void(&call), &self.0.script_stats);
-        let missing_cookies = report.observed.missing_cookies().map(str::to_owned).collect();
-        let (has_logged, header_names) =
-            (report.has_logged, report.observed.header_names().map(str::to_owned).collect());
+        let has_logged = report.has_logged;
         let Report { txn, mut result, refused_writes, handoff, observed, cost, .. } = report;
         if !is_void {
             result = stats.failures.note(&stats.logs, &call, &caller, &txn, result, refused_writes);
@@ -177,8 +169,6 @@ impl Group {
             took,
             fuel: cost.fuel,
             has_logged,
-            header_names,
-            missing_cookies,
         }
     }
 

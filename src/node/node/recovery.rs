@@ -87,7 +87,7 @@ async fn reject_majority(config: &Config, identity: &Identity) -> Result<()> {
     }
 }
 
-/// Fails if the backup has entries after this node's last. An unreadable store does not prevent the recovery.
+/// Fails if the backup has entries after this node's last, or cannot be read.
 async fn reject_newer_backup(config: &Config, cluster: &str, last: u64) -> Result<()> {
     let Some(place) = &config.backup_to else { return Ok(()) };
     let keys = Keys::load(config.backup_key_file.as_deref())?;

@@ -13,7 +13,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use kvdb_core::encoding;
 use kvdb_core::error::Result;
-use kvdb_core::kv::app::cache_rules::{self, CacheRule};
 use kvdb_core::kv::read_log::{LoggingView, ReadLog};
 use kvdb_core::kv::{App, REFUSED_WRITES, Response, ScriptName, Transaction};
 use kvdb_core::mutant::{self, Mutant};
@@ -93,10 +92,10 @@ impl ResponseCache {
     }
 
     /// Runs an app's `main` on a view, unless a stored response is still right. Returns true for such a hit. The call must be
-    /// [restricted](ScriptCall::restrict) to the rule.
+    /// [restricted](ScriptCall::restrict) to the path's rule.
     pub async fn run_cached(
         &self,
-        (app, rule): (&App, &CacheRule),
+        app: &App,
         call: &ScriptCall,
         mut txn: Transaction,
     ) -> Result<(ViewRun, bool)> {
@@ -120,15 +119,13 @@ impl ResponseCache {
                 logging.map(|logging| entry_of(&run, answer, call, now, &logging)).transpose()
             }),
         };
-        let headers = run.header_names.iter().filter(|name| !rule.has_header(name));
-        let cookies = run.missing_cookies.iter().filter(|name| !rule.has_cookie(name));
-        let unlisted =
-            headers.map(|name| ("header", name)).chain(cookies.map(|name| ("cookie", name)));
-        let unlisted = unlisted.map(|(kind, name)| cache_rules::unlisted(kind, name));
-        for warning in unlisted.chain(
-            entry.as_ref().err().map(|why| format!("the response was not cached, because {why}")),
-        ) {
-            self.warn_once(app, call, &run, &warning)?;
+        if let Err(why) = &entry {
+            self.warn_once(
+                app,
+                call,
+                &run,
+                &format!("the response was not cached, because {why}"),
+            )?;
         }
         self.entries.insert(key, entry.unwrap_or_default());
         Ok((run, false))

@@ -9,7 +9,7 @@ use super::*;
 
 const APP: &str = r#"
 local function notes() kvdb.print(kvdb.get("note") or "none") end
-local function user(id) return kvdb.get(`session:{id}`) or kvdb.respond(401, {error = "sign in"}) end
+local function user(id) return id and kvdb.get(`session:{id}`) or kvdb.respond(401, {error = "sign in"}) end
 local _ = kvdb.req.path, kvdb.var.n
 kvdb.serve({
   ["GET /note"] = function() kvdb.live() kvdb.cookie("seen", "1") notes() end,

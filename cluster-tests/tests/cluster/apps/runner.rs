@@ -62,7 +62,7 @@ fn tests_have_a_bucket_a_jar_credentials_and_a_clock() {
           t:eq(t:request("POST", "/visit", {form = {a = "x&y é"}}).json.sent, "x&y é")
           t:eq(t:request("POST", "/visit", {query = {a = 1}, headers = {["X-Forwarded-For"] = "192.0.2.1"}}).json.from, "192.0.2.1")
           t:eq(t:request("GET", "/docs/").body, "docs")
-          t:eq({t:request("GET", "/write").status, t:request("POST", "/memory").status}, {500, 500})
+          t:eq({t:request("GET", "/write").status, t:request("POST", "/memory").status}, {403, 500})
           t:set("a/../\255", {1})
           t:set("bytes", "\0\255")
           t:eq(t:get("bytes"), "\0\255")
@@ -209,7 +209,7 @@ fn tests_see_what_a_client_would() {
         test("an object for an array", function(t) t:eq(t:request("GET", "/").json.items, kvdb.json.empty_array) end)
         test("a cut list", function(t)
           for n = 0, 10 do t:request("POST", `/?n={n}`) end
-          t:request("GET", "/")
+          t:eq(t:request("GET", "/").status, 200)
         end)"#;
     let project = project("test-views", tests);
     project.write(

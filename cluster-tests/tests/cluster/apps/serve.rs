@@ -65,7 +65,7 @@ async fn every_method_reaches_the_app_from_a_follower() {
 
     shop.scenario.phase("only the methods and paths that may write do");
     let before = shop.revision().await;
-    shop.request("GET /~shop/write").expect(500).await;
+    shop.request("GET /~shop/write").expect(403).await;
     shop.request("HEAD /~shop/oauth/back").expect(405).await;
     for (count, line) in [(1, "POST /~shop/write"), (2, "GET /~shop/oauth/back")] {
         let reply = shop.request(line).expect(200).await;

@@ -93,8 +93,7 @@ async fn a_failing_key_stops_a_migration_which_resumes_there_even_in_a_copy_heav
     assert!(shop.ok(MIGRATE).stdout.contains("was done before"));
     assert_eq!(shop.runs("shop"), [0, 0, 300]);
     shop.ok(r#"set shop session:1 {"n":1} --ttl 1h"#);
-    let remarks = shop.ok("migrate shop migrations/add --prefix session: --dry-run").stderr;
-    assert!(remarks.contains("`session:1` would no longer expire"), "{remarks}");
+    shop.fails("migrate shop migrations/add --prefix session: --dry-run", "expiry of `session:1`");
     shop.fails("migrate shop endless --prefix session: --dry-run", "creates the key");
     shop.fails("migrate shop endless --prefix order:", "creates the key `order:00000:copy`");
     shop.ok("set shop poison:120 1");

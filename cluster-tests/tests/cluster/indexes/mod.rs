@@ -183,7 +183,7 @@ async fn scripts_query_an_index_and_recognize_its_conflicts() {
         "{error}"
     );
     call(&format!("POST /raise/2?email={}", "x".repeat(1100)), 400).await;
-    call("POST /ignore/2?email=kim", 500).await;
+    call("POST /ignore/2?email=kim", 409).await;
     call("POST /handle/2?email=ann", 200).await;
     assert_eq!(
         call("GET /find?email=kIM", 200).await,

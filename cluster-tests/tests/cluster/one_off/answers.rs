@@ -24,41 +24,32 @@ async fn a_dry_run_has_its_whole_output_and_true_counts() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_query_of_an_index_warns_of_the_wrong_type() {
+async fn each_query_of_an_index_rejects_the_wrong_type() {
     let shop = Shop::start("index-types", 1).await;
     shop.execute("kvdb.json.set('o:1', {customer = '7'})").await;
     shop.ok("index create shop by customer --prefix o: --unique");
-    for (query, status, warns) in [
-        ("keys?match=[7]", 200, true),
-        ("keys?start=1&end=9", 200, true),
-        ("keys?start=9", 200, true),
-        ("count?match=[7]", 200, true),
-        ("count?start=9", 200, true),
-        ("record?match=[7]", 404, true),
-        ("record?match=[7]&consistency=stale", 404, true),
-        ("rank?of=o:1&match=[7]", 404, true),
-        ("rank?of=o:1&start=9", 200, true),
-        ("keys", 200, false),
-        ("keys?match=[%227%22]", 200, false),
-        ("count?start=%229%22", 200, false),
-        ("record?match=[%228%22]", 404, false),
-        ("rank?of=o:2", 404, false),
+    for (query, status) in [
+        ("keys?match=[7]", 400),
+        ("keys?start=1&end=9", 400),
+        ("keys?start=9", 400),
+        ("count?match=[7]", 400),
+        ("count?start=9", 400),
+        ("record?match=[7]", 400),
+        ("record?match=[7]&consistency=stale", 400),
+        ("rank?of=o:1&match=[7]", 400),
+        ("rank?of=o:1&start=9", 400),
+        ("keys", 200),
+        ("keys?match=[%227%22]", 200),
+        ("count?start=%229%22", 200),
+        ("record?match=[%228%22]", 404),
+        ("rank?of=o:2", 404),
     ] {
         let reply =
             shop.send("GET", &format!("/-/buckets/shop/indexes/by/{query}"), "", status).await;
-        assert_eq!(reply.header("x-kvdb-warning").is_some(), warns, "{query}");
+        assert_eq!(reply.text().contains("another type"), status == 400, "{query}");
     }
-    for (line, stdout) in [
-        ("query shop by", ""),
-        ("count shop by", "0\n"),
-        ("get shop by", ""),
-        ("rank shop by o:1", ""),
-    ] {
-        let wrong = shop.run(&format!("index {line} 7"));
-        assert!(
-            wrong.stdout == stdout && wrong.stderr.contains(r#"write '"7"' for text"#),
-            "{line}: {wrong:?}"
-        );
+    for line in ["query shop by", "count shop by", "get shop by", "rank shop by o:1"] {
+        shop.fails(&format!("index {line} 7"), "another type");
         assert_eq!(shop.ok(&format!("index {line} \"7\"")).stderr, "");
     }
 }

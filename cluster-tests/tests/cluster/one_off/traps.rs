@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_continuation_of_the_other_kind_of_page_warns() {
+async fn the_continuation_of_the_other_kind_of_page_fails() {
     let shop = Shop::start("page-names", 1).await;
     shop.execute("for n = 1, 3 do kvdb.json.set('r:' .. n, {f = n}) end").await;
     shop.ok("index create shop by f --prefix r:");
@@ -12,42 +12,19 @@ async fn the_continuation_of_the_other_kind_of_page_warns() {
         ("kvdb.json.list('r:', {limit = N})", "more", "cursor"),
         ("kvdb.index('by'):list({}, {limit = N})", "cursor", "more"),
     ] {
-        for (limit, field, output, warns) in [
-            ("2", right, "string", false),
-            ("2", wrong, "nil", true),
-            ("3", right, "nil", false),
-            ("2", "other", "nil", false),
+        let code = |limit, field| {
+            format!("local page = {} kvdb.print(type(page.{field}))", call.replace('N', limit))
+        };
+        for (limit, field, output) in [
+            ("2", right, "string"),
+            ("3", right, "nil"),
+            ("3", wrong, "nil"),
+            ("2", "other", "nil"),
         ] {
-            let code =
-                format!("local page = {} kvdb.print(type(page.{field}))", call.replace('N', limit));
-            let ran = shop.try_script(&code);
-            assert_eq!(
-                (&*ran.stdout, ran.stderr.contains(&format!("read `{right}`"))),
-                (output, warns),
-                "{code}"
-            );
+            assert_eq!(shop.try_script(&code(limit, field)).stdout, output, "{call} {field}");
         }
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_guess_about_the_items_of_a_form_warns() {
-    let shop = Shop::start("form-lists", 1).await;
-    shop.write("try.lua", "kvdb.print(#(kvdb.input({a = {'list?', of = 'string'}}).a or {}))");
-    for (fields, items, warning) in [
-        ("a= a=2", "1", Some("drops the blank items")),
-        ("a=1,2", "1", Some("with commas as one item")),
-        ("a=1,2 a=3", "2", None),
-        ("a=1", "1", None),
-        ("a=", "0", None),
-    ] {
-        let ran = shop.ok(&format!("script try shop try.lua {fields}"));
-        assert_eq!(
-            (&*ran.stdout, ran.stderr.contains("warning")),
-            (items, warning.is_some()),
-            "{fields}: {ran:?}"
-        );
-        assert!(ran.stderr.contains(warning.unwrap_or_default()), "{ran:?}");
+        shop.write("try.lua", &code("2", wrong));
+        shop.fails("script try shop try.lua", &format!("read `{right}`"));
     }
 }
 

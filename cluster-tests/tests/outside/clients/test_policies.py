@@ -49,8 +49,8 @@ def after_creation(policy):
             return {"read"} if policy.get("open_reads") else None
         case False, True:
             return {"write"} if writes else None
-    # Without any key, nobody could use what a flag has closed.
-    return None if False in policy.values() else EVERYTHING
+    # Without any key, nobody could use what a flag has closed. Opening only reads closes writes.
+    return None if False in policy.values() or policy.keys() == {"open_reads"} else EVERYTHING
 
 
 def after_change(policy):

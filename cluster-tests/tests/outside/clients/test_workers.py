@@ -360,17 +360,20 @@ def test_a_job_fails_unless_the_last_script_with_its_receipt_was_applied(each):
             if verdict == "commit" then kvdb.commit() kvdb.exit(409) end
             if verdict == "refuse" then kvdb.abort(409, "try later") end"""
         shop.http.put(f"/{shop.bucket}/scripts/judge", content=script).raise_for_status()
-        for n, calls in enumerate([*FINISHES, "last"]):
+        # The Rust client has no further headers, and no whole request line.
+        lacks = ("header", "line") if shop.is_rust else ()
+        finishes = {calls: error for calls, error in FINISHES.items() if not any(way in calls for way in lacks)}
+        for n, calls in enumerate([*finishes, "last"]):
             # The receipt contains the ID, which each way of sending it escapes differently.
             shop.queue("push", f"try {calls}" if calls in FINISHES else calls, attempts=1, id=f'{n:02} "é')
         (worker := shop.run(ttl=600)).says("run last")
         errors = [line for line in worker.stop() if line.startswith("error")]
         dead = {job["payload"]: job["error"] for job in shop.read("queues/q/dead")["jobs"]}
-        expected = {f"try {calls}": error for calls, error in FINISHES.items() if error}
+        expected = {f"try {calls}": error for calls, error in finishes.items() if error}
         assert dead.keys() == expected.keys() and len(errors) == len(expected)
         assert all(error in dead[payload] for payload, error in expected.items()), dead
 
-    each(check, only=["node", "sync", "async"])
+    each(check)
 
 
 def test_after_an_outage_a_worker_extends_its_job_before_it_takes_another(each):

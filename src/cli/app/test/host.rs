@@ -10,11 +10,11 @@ use http::header::{ACCEPT, HOST};
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use kvdb_core::api::logs::LogKind;
 use kvdb_core::clock::{Clock, ClockAndRandom, ClockSource, random_name};
+use kvdb_core::kv::Secrets;
 use kvdb_core::kv::jobs::{Endpoint, JobId, Response, Send};
 use kvdb_core::kv::limits::TTL_SECONDS_MAX;
 use kvdb_core::kv::{BucketName, FilePath};
-use kvdb_core::kv::{REFUSED_WRITES, Secrets};
-use kvdb_engine::script::{HashCost, LIST_WARNING, TestHost, TestRequest, TestResponse};
+use kvdb_engine::script::{HashCost, TestHost, TestRequest, TestResponse, WARNING_PREFIX};
 use kvdb_node::config::{Options, Toggle};
 use kvdb_node::node::{Environment, Node, Stepped, describe_response};
 use percent_encoding::percent_decode_str;
@@ -221,20 +221,15 @@ impl TestNode {
         }
     }
 
-    /// Prints the warnings of a test, and fails one during which the app silently lost part of a list of keys.
-    pub(super) fn check_warnings(&self) -> Result<Option<Failed>, CliError> {
+    /// Prints the warnings of a test.
+    pub(super) fn print_warnings(&self) -> Result<(), CliError> {
         let (owner, bucket, mut query) = (self.owner(), self.bucket(), LogQuery::default());
         let (entries, _) = self.app.runtime.block_on(owner.logs(&bucket, &mut query))?;
-        let is_printed =
-            |text: &&String| text.starts_with("warning: ") && !text.starts_with(LIST_WARNING);
-        entries
-            .iter()
-            .map(|entry| &entry.message)
-            .filter(is_printed)
+        let messages = entries.iter().map(|entry| &entry.message);
+        messages
+            .filter(|text| text.starts_with(WARNING_PREFIX))
             .for_each(|text| self.warn_once(text));
-        let warning = entries.iter().find(|entry| entry.message.starts_with(LIST_WARNING));
-        Ok(warning
-            .map(|entry| Failed::new(Problem::new(entry.message.trim_start_matches("warning: ")))))
+        Ok(())
     }
 
     /// Adds what the node knows to the failure of a test.
@@ -420,9 +415,7 @@ impl TestHost for TestNode {
         } else {
             request.path.strip_prefix("/{bucket}/scripts/")
         };
-        if response.headers.iter().any(|(name, _)| name == REFUSED_WRITES) {
-            self.warn_once("warning: a script reported success although a write was rejected: `kvdb.strict()` shows which");
-        }
+
         if let Some(path) = path {
             let body: String = String::from_utf8_lossy(&response.body)
                 .trim_end()

@@ -185,7 +185,7 @@ impl Test {
                     || Failed::new(Problem::new("the file declared other tests when it ran again"));
                 let failed = failure(run, modules)
                     .or_else(|| (!node.names().contains(&name)).then(vanished));
-                let failed = failed.or(node.check_warnings()?);
+                node.print_warnings()?;
                 let failed = failed.map(|failed| node.explain(failed)).transpose()?;
                 add(Outcome {
                     file: path.clone(),

@@ -2,7 +2,6 @@
 
 use croner::parser::{CronParser, FixedTimeRule, Seconds, Year};
 use jiff::Timestamp;
-use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
@@ -40,9 +39,7 @@ fn next_match(pattern: &str, zone: &str, after: u64) -> Result<u64> {
     if pattern.len() > PATTERN_BYTES_MAX {
         return Err(invalid("it is too long".to_owned()));
     }
-    let zone = TimeZone::get(zone).map_err(|_| {
-        Error::invalid("`timezone` is an IANA name, such as \"Europe/Berlin\" or \"UTC\"")
-    })?;
+    let zone = crate::kv::zones::find(zone)?;
     // With the default rule, `30 2,14 * * *` would run twice in the hour that autumn repeats.
     let parser = CronParser::builder()
         .seconds(Seconds::Disallowed)
@@ -83,7 +80,7 @@ fn list_ranges(field: &str) -> String {
         .join(",")
 }
 
-/// Fails for a step beyond its field, such as `*/90` for minutes, which runs every hour. Callers only warn: stored jobs have such steps.
+/// Fails for a step beyond its field, such as `*/90` for minutes, which runs every hour.  Stored jobs are not checked.
 pub fn check_steps(pattern: &str) -> Result<()> {
     for (field, size) in pattern.split_whitespace().zip([60, 24, 31, 12, 7]) {
         let mut steps =

@@ -78,6 +78,6 @@ impl Transaction {
 
     /// Returns true if the bucket is strict.
     pub fn is_strict(&mut self) -> Result<bool> {
-        Ok(self.policy()?.strict.is_some())
+        Ok(self.policy()?.strict)
     }
 }

@@ -1,13 +1,14 @@
-//! Reports reads of the parts of a request that a cached path does not receive. An access check on one of them would fail open.
+//! Rejects reads of the parts of a request that a cached path does not receive. An access check on one of them would fail open.
 
 use kvdb_core::kv::app::cache_rules;
 use mlua::Lua;
 
 use crate::script::host::Host;
+use crate::script::luau::stack::raise;
 
-/// Fails in a strict bucket if the path's rule does not list a header or a cookie. Otherwise the cache logs a warning.
+/// Fails if the path's rule does not list a header or a cookie.
 pub(super) fn check_listed(host: &Host, lua: &Lua, kind: &str, name: &str) -> mlua::Result<()> {
-    if !host.is_strict_bucket() || !host.session()?.observed.is_cached() {
+    if !host.session()?.observed.is_cached() {
         return Ok(());
     }
     let rules =
@@ -18,13 +19,16 @@ pub(super) fn check_listed(host: &Host, lua: &Lua, kind: &str, name: &str) -> ml
             "cookie" => rule.has_cookie(name),
             _ => rule.has_header(name) || (name == "cookie" && !rule.cookies.is_empty()),
         });
-    if is_listed { Ok(()) } else { host.advise(lua, &cache_rules::unlisted(kind, name)) }
+    if is_listed { Ok(()) } else { Err(raise(lua, &cache_rules::unlisted(kind, name))) }
 }
 
-/// Reports a read of the client's address.
+/// Rejects a read of the client's address.
 pub(super) fn check_address(host: &Host, lua: &Lua) -> mlua::Result<()> {
     if !host.session()?.observed.is_cached() {
         return Ok(());
     }
-    host.advise(lua, "`remote_addr` is always nil on a cached path: take the path out of [cache] in app.toml, or read the address only on other paths")
+    Err(raise(
+        lua,
+        "`remote_addr` is always nil on a cached path: take the path out of [cache] in app.toml, or read the address only on other paths",
+    ))
 }

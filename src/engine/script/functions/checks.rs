@@ -1,5 +1,5 @@
 //! Checks that apply to all functions alike: surplus arguments, a nil that stands for a missing input, and numbers that have no
-//! exact text. It also reports reads of globals that do not exist.
+//! exact text. It also rejects reads of globals that do not exist.
 
 use std::rc::Rc;
 
@@ -8,28 +8,29 @@ use mlua::{Lua, MultiValue, Table, Value};
 use crate::script::arguments::string_or_none;
 use crate::script::host::Host;
 use crate::script::luau::binding::pure_function;
+use crate::script::luau::stack::{raise, script_line};
 use crate::script::luau::{fallible, raw};
-use crate::script::outline::{Location, advise_ignored};
+use crate::script::outline::{Location, reject_ignored};
 use crate::script::{hints, numbers, value};
 
 /// The functions below `kvdb`, by their maximum number of arguments. `key`, `log`, `print` and `say` take any number.
 const BY_ARGUMENTS: [&str; 4] = [
     "changes commit live now strict uuid",
     "access_token base64.decode base64.encode base64.encode_url cancel duplicate exit files fold hex.decode hex.encode html.escape \
-     index json.array json.decode json.encode json.or_nil key_parts password.hash secret secret_reference serve sha256 url.decode url.encode \
+     index int64 json.array json.decode json.encode json.or_nil key_parts password.hash secret secret_reference serve sha256 url.decode url.encode \
      values watch",
     "abort compare delete equal expire fetch get input json.get json.list jwt.sign jwt.verify list password.verify presign redirect respond",
-    "cookie ed25519.verify hmac incr json.set schedule send set",
+    "cookie ed25519.verify hmac incr json.set muldiv schedule send set",
 ];
 
 /// The positions at which nil has an effect that a missing parameter must not have.
-const NOT_NIL: [(&str, usize, &str); 3] = [
-    ("list", 1, "it would list all keys; pass \"\" for that"),
-    ("incr", 2, "it would add 1; pass 1 for that"),
+const NOT_NIL: [(&str, usize, &str); 2] = [
+    ("incr", 2, "it would add 1; pass 1, or `amount or 1`, for that"),
     ("exit", 1, "it would keep the status; leave it out for that"),
 ];
 /// The functions that take any number as their first argument, or check it themselves.
-const TAKE_NUMBERS: [&str; 4] = ["compare", "duplicate", "json.encode", "json.or_nil"];
+const TAKE_NUMBERS: [&str; 6] =
+    ["compare", "duplicate", "int64", "json.encode", "json.or_nil", "muldiv"];
 
 /// Adds the checks to the functions below `kvdb`, and one to `table.insert`.
 pub(super) fn install(
@@ -42,9 +43,12 @@ pub(super) fn install(
     let check_insert = pure_function(
         lua,
         host,
-        move |host, lua, (_, position, item): (Value, Value, Value)| {
+        move |_, lua, (_, position, item): (Value, Value, Value)| {
             if position.is_string() && value::is_info(lua, &item, &info_mt)? {
-                host.advise(lua, "`table.insert` takes the results of `kvdb.get` for a position and a value: write `(kvdb.get(key))`")?;
+                return Err(raise(
+                    lua,
+                    "`table.insert` takes the results of `kvdb.get` for a position and a value: write `(kvdb.get(key))`",
+                ));
             }
             Ok(())
         },
@@ -71,8 +75,14 @@ pub(super) fn guard(
 ) -> mlua::Result<()> {
     let (field, was_readonly) =
         (name.rsplit(['.', ':']).next().unwrap_or(name), table.is_readonly());
-    let check =
-        pure_function(lua, host, move |host, lua, args| check(host, lua, name, count, &args))?;
+    let library = (!name.contains(':')).then(|| table.to_pointer());
+    let check = pure_function(lua, host, move |host, lua, args: MultiValue| {
+        // For `kvdb:get(key)`, the function has the better message.
+        match args.front().is_some_and(|first| Some(first.to_pointer()) == library) {
+            true => Ok(()),
+            false => check(host, lua, name, count, &args),
+        }
+    })?;
     table.set_readonly(false);
     table.raw_set(field, raw::with_check(lua, &table.raw_get(field)?, count, &check)?)?;
     table.set_readonly(was_readonly);
@@ -83,6 +93,10 @@ fn check(host: &Host, lua: &Lua, name: &str, count: usize, args: &MultiValue) ->
     for (position, value) in (1..=count).zip(args) {
         let not_nil = NOT_NIL.iter().find(|(own, at, _)| *at == position && *own == name);
         let problem = match (value, not_nil) {
+            (Value::Nil, _) if (name, position) == ("list", 1) => {
+                host.end_checks.borrow_mut().note_nil_prefix(script_line(lua).unwrap_or_default());
+                continue;
+            }
             (Value::Nil, Some((.., effect))) => format!("it is nil, so {effect}"),
             _ if TAKE_NUMBERS.contains(&name)
                 || (position == 2 && matches!(name, "set" | "incr")) =>
@@ -95,27 +109,23 @@ fn check(host: &Host, lua: &Lua, name: &str, count: usize, args: &MultiValue) ->
             _ if position == 1 && numbers::may_be_rounded(value) => numbers::ROUNDED.to_owned(),
             _ => continue,
         };
-        host.advise(lua, &format!("argument #{position} to `kvdb.{name}`: {problem}"))?;
+        return Err(raise(lua, &format!("argument #{position} to `kvdb.{name}`: {problem}")));
     }
     if args.iter().skip(count).all(Value::is_nil) {
         return Ok(());
     }
     let taken = count - usize::from(name.contains(':'));
-    advise_ignored(host, lua, name, taken + 1, || {
+    reject_ignored(host, lua, name, taken + 1, || {
         format!("`kvdb.{name}` has too many arguments: it takes at most {taken}")
     })
 }
 
-/// Makes the metatable that reports the read of a missing global.
+/// Makes the metatable that rejects the read of a missing global.
 pub(in crate::script) fn globals_metatable(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     let read = pure_function(lua, host, |host, lua, (_, name): (Value, Value)| {
-        let Some(name) = string_or_none(&name).filter(|_| host.wants_advice()) else {
-            // Another call might get a warning here.
-            host.keeper.note_effect(lua);
-            return Ok(());
-        };
+        let Some(name) = string_or_none(&name) else { return Ok(()) };
         match Location::running(host, lua)? {
-            Some(place) if place.never_assigns(&name) => host.advise(lua, &hints::undefined(&name)),
+            Some(place) if place.never_assigns(&name) => Err(raise(lua, &hints::undefined(&name))),
             _ => Ok(()),
         }
     })?;

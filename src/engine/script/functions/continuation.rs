@@ -1,5 +1,5 @@
 //! The fields `more` of a list and `cursor` of a page. If a default limit has cut the result, it matters whether the script
-//! reads them. The name of the other kind of page is nil, which looks like the end, so reading that warns.
+//! reads them. The name of the other kind of page is nil, which looks like the end, so reading that fails.
 
 use std::rc::Rc;
 
@@ -9,7 +9,8 @@ use mlua::{Lua, Table, Value};
 use crate::script::arguments::lua_string;
 use crate::script::host::Host;
 use crate::script::luau::binding::function;
-use crate::script::luau::stack::script_line;
+use crate::script::luau::results::Use;
+use crate::script::luau::stack::{raise, script_line};
 
 /// One of the two fields.
 #[derive(Clone)]
@@ -28,12 +29,12 @@ impl Continuation {
                 let text = format!(
                     "this page has no `{other}`, although there are further records: read `{name}`, and pass it as `{option}`"
                 );
-                host.hint(lua, &text)?;
+                return Err(raise(lua, &text));
             }
             let is_wanted = wanted.as_string().is_some_and(|wanted| wanted == name);
             let value = if is_wanted { fields.raw_get(true)? } else { Value::Nil };
             if let Value::String(text) = &value {
-                host.warnings.borrow_mut().note_continued(&text.as_bytes());
+                host.end_checks.borrow_mut().note_continued(&text.as_bytes());
             }
             Ok(value)
         })?;
@@ -42,7 +43,7 @@ impl Continuation {
         Ok(Continuation { name, metatable })
     }
 
-    /// Makes the fields of a page that has a continuation warn of the other name.
+    /// Makes the fields of a page that has a continuation reject the other name.
     fn guard(&self, fields: &Table) -> mlua::Result<()> {
         fields.set_metatable(Some(self.metatable.clone()))
     }
@@ -53,7 +54,7 @@ impl Continuation {
         self.guard(fields)
     }
 
-    /// Sets the field so that the call is doubtful until it has been read.
+    /// Sets the field so that the call fails unless it is read, or the script wants only the first item.
     pub(super) fn watch(
         &self,
         host: &Host,
@@ -61,9 +62,12 @@ impl Continuation {
         fields: &Table,
         value: Bytes,
     ) -> mlua::Result<()> {
+        if !host.has_use(lua, 0, |used| used != Use::FirstItem && used != Use::Test)? {
+            return self.set(lua, fields, value);
+        }
         fields.raw_set(true, lua_string(lua, &value)?)?;
         self.guard(fields)?;
-        host.warnings.borrow_mut().note_cut_list(
+        host.end_checks.borrow_mut().note_cut_list(
             self.name,
             value,
             &script_line(lua).unwrap_or_default(),

@@ -19,7 +19,7 @@ use crate::script::host::Host;
 use crate::script::luau::binding::{function, pure_function};
 use crate::script::luau::stack::raise;
 use crate::script::numbers;
-use crate::script::outline::advise_ignored;
+use crate::script::outline::reject_ignored;
 use crate::script::random::{self, Purpose};
 
 /// Bytes that are hashed at a time. Between two pieces, the budget is checked.
@@ -190,26 +190,24 @@ fn sha256(host: &Host, lua: &Lua, bytes: Value) -> mlua::Result<String> {
 }
 
 fn hmac(host: &Host, lua: &Lua, (key, bytes, hash): (Value, Value, Value)) -> mlua::Result<String> {
-    let algorithm = match &*string_or_none(&hash)
-        .unwrap_or_default()
-        .to_ascii_lowercase()
-        .replace('-', "")
-    {
-        "sha1" => hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY,
-        "sha512" => hmac::HMAC_SHA512,
-        // Scripts have stored results for which the argument is ignored.
-        name @ ("md5" | "sha224" | "sha384") => {
-            host.warn_or_fail(lua, &format!("`kvdb.hmac` has no {name}, and uses SHA-256: pass \"sha1\", \"sha256\" or \"sha512\""))?;
-            hmac::HMAC_SHA256
-        }
-        name if name == "sha256" || hash.is_nil() => hmac::HMAC_SHA256,
-        _ => {
-            advise_ignored(host, lua, "hmac", 3, || {
-                "the hash of `kvdb.hmac` is \"sha1\", \"sha256\" or \"sha512\"".to_owned()
-            })?;
-            hmac::HMAC_SHA256
-        }
-    };
+    let algorithm =
+        match &*string_or_none(&hash).unwrap_or_default().to_ascii_lowercase().replace('-', "") {
+            "sha1" => hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY,
+            "sha512" => hmac::HMAC_SHA512,
+            name @ ("md5" | "sha224" | "sha384") => {
+                return Err(raise(
+                    lua,
+                    &format!("`kvdb.hmac` has no {name}: pass \"sha1\", \"sha256\" or \"sha512\""),
+                ));
+            }
+            name if name == "sha256" || hash.is_nil() => hmac::HMAC_SHA256,
+            _ => {
+                reject_ignored(host, lua, "hmac", 3, || {
+                    "the hash of `kvdb.hmac` is \"sha1\", \"sha256\" or \"sha512\"".to_owned()
+                })?;
+                hmac::HMAC_SHA256
+            }
+        };
     let key = text(host, lua, "hmac", 1, &key)?;
     let bytes = text(host, lua, "hmac", 2, &bytes)?;
     host.budget.charge_bytes(key.as_bytes().len())?;

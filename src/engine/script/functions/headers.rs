@@ -2,7 +2,7 @@
 //!
 //! Luau reports only reads of fields that a table lacks. So in a call whose response is recorded, the table starts empty, and
 //! its metatable looks up each name. Everything that could notice the difference, such as `pairs` or the JSON encoder, first
-//! fills it. Other calls get a full table, whose metatable only reports names that are not in lower case.
+//! fills it. Other calls get a full table, whose metatable only finds names that are not in lower case.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -54,38 +54,24 @@ pub(super) fn install(lua: &Lua, host: &Rc<Host>, globals: &Table) -> mlua::Resu
 }
 
 fn look_up(host: &Host, lua: &Lua, (table, name): (Table, Value)) -> mlua::Result<Value> {
-    if let Some(name) = string_or_none(&name) {
-        check_case(host, lua, &name)?;
-        cached::check_listed(host, lua, "header", &name)?;
-    }
-    if host.lazy_headers.borrow().as_ref() != Some(&table) {
+    let Some(name) = string_or_none(&name).map(|name| name.to_ascii_lowercase()) else {
         return Ok(Value::Nil);
+    };
+    cached::check_listed(host, lua, "header", &name)?;
+    if host.lazy_headers.borrow().as_ref() != Some(&table) {
+        return table.raw_get(name);
     }
-    let Some(name) = name.as_string().map(|name| name.as_bytes()) else { return Ok(Value::Nil) };
+    let name = name.as_bytes();
     let mut session = host.session()?;
-    session.observed.headers.note(&name);
+    session.observed.headers.note(name);
     let values: Vec<_> = session
         .request
         .headers
         .iter()
-        .filter(|(own, _)| own.as_bytes() == &*name)
+        .filter(|(own, _)| own.as_bytes() == name)
         .map(|(_, value)| value.as_bytes())
         .collect();
-    if values.is_empty() { Ok(Value::Nil) } else { lua_string(lua, values.join(separator(&name))) }
-}
-
-/// Reports a name that no table of headers has.
-fn check_case(host: &Host, lua: &Lua, name: &str) -> mlua::Result<()> {
-    if !name.bytes().any(|byte| byte.is_ascii_uppercase()) {
-        return Ok(());
-    }
-    host.advise(
-        lua,
-        &format!(
-            "the header {name:?} is always nil, because names are in lower case: write {:?}",
-            name.to_ascii_lowercase()
-        ),
-    )
+    if values.is_empty() { Ok(Value::Nil) } else { lua_string(lua, values.join(separator(name))) }
 }
 
 /// HTTP allows a header to come several times; its values then are one list.

@@ -160,7 +160,7 @@ fn list(call: &mut Call<'_>) -> mlua::Result<MultiValue> {
         call.query(&["start", "stop", "reverse", "limit", "cursor", "skip", "values", "partial"])?;
     let page = call.read(|reader, txn| reader.list(txn, &query, &paging))?;
     if page.has_other_type {
-        call.host.warn_or_fail(call.lua, OTHER_TYPE)?;
+        return Err(call.host.bad_request(call.lua, OTHER_TYPE));
     } else if page.keys.is_empty() {
         call.check_bounds(&query)?;
         call.check_values(&query.values)?;
@@ -271,13 +271,13 @@ impl Call<'_> {
 
     fn check_bounds(&self, query: &Query<'_>) -> mlua::Result<()> {
         let is_wrong = self.read(|reader, txn| reader.has_wrong_bound(txn, query))?;
-        if is_wrong { self.host.warn_or_fail(self.lua, OTHER_TYPE) } else { Ok(()) }
+        if is_wrong { Err(self.host.bad_request(self.lua, OTHER_TYPE)) } else { Ok(()) }
     }
 
-    /// Reports a value that has matched nothing because of its type.
+    /// Rejects a value that has matched nothing because of its type.
     fn check_values(&self, values: &[Scalar<'_>]) -> mlua::Result<()> {
         let is_wrong = self.read(|reader, txn| reader.has_wrong_value(txn, values))?;
-        if is_wrong { self.host.advise(self.lua, VALUE_TYPE) } else { Ok(()) }
+        if is_wrong { Err(self.host.bad_request(self.lua, VALUE_TYPE)) } else { Ok(()) }
     }
 
     fn record(&self, key: &Bytes) -> mlua::Result<Value> {
@@ -300,15 +300,14 @@ impl Call<'_> {
         Ok(present < fields && list.pairs::<Value, Value>().take(fields).count() == present)
     }
 
-    /// Reports an empty table that the script has not written itself. That is the client's mistake.
+    /// Rejects an empty table that the script has not written itself. That is the client's mistake.
     fn check_empty(&self, table: &Table) -> mlua::Result<()> {
         if !has_metatable(self.lua, table, self.array_mt)?
             && !json_origins::is_decoded(self.host, table)?
         {
             return Ok(());
         }
-        self.host.rejections.borrow_mut().raised = Some(Error::invalid(EMPTY_FILTER));
-        self.host.warn_or_fail(self.lua, EMPTY_FILTER)
+        Err(self.host.bad_request(self.lua, EMPTY_FILTER))
     }
 
     /// Reads the values of the leading fields: none, one, or a list.
@@ -341,7 +340,7 @@ impl Call<'_> {
         let bytes: usize =
             values.iter().filter_map(Value::as_string).map(|text| text.as_bytes().len()).sum();
         self.host.budget.charge_bytes(bytes)?;
-        values.iter().try_for_each(|value| self.host.check_exact(self.lua, value))?;
+        values.iter().try_for_each(|value| numbers::check_exact(self.lua, value))?;
         values
             .iter()
             .map(|value| scalar(value).ok_or_else(|| wrong(&format!("a value is {SCALAR}"))))

@@ -19,7 +19,7 @@ use mlua::{Lua, Table, Value};
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 
 use super::json_encoder::BEFORE_PATH;
-pub(super) use super::json_encoder::{PAGE_MARK, to_response, to_text};
+pub(super) use super::json_encoder::{PAGE_MARK, to_text};
 use kvdb_core::kv::limits::JSON_DEPTH_MAX as DEPTH_MAX;
 use kvdb_core::kv::number::EXACT_MAX;
 use kvdb_core::text::without_bom;
@@ -32,6 +32,7 @@ use crate::script::luau::binding::pure_function;
 use crate::script::luau::budget::OrMessage;
 use crate::script::luau::raw::{Results, Slot, Stack, results};
 use crate::script::luau::shapes::{self, FIELDS_MAX, NAME_END, NAMES_BYTES_MAX};
+use crate::script::luau::stack::raise;
 use crate::script::numbers::integer;
 
 /// Builds `kvdb.json`.
@@ -58,7 +59,9 @@ pub(super) fn table(lua: &Lua, host: &Rc<Host>, array_mt: Table) -> mlua::Result
             match to_text(host, lua, &array_mt, &value)? {
                 Ok(text) => value_or_message(lua, Ok(lua_string(lua, text)?)),
                 Err(message) => {
-                    host.advise(lua, &format!("`kvdb.json.encode`: {message}"))?;
+                    if !host.looks_at_error(lua, "json.encode")? {
+                        return Err(raise(lua, &format!("`kvdb.json.encode`: {message}")));
+                    }
                     // Scripts may compare the returned message, so it has no path.
                     value_or_message(lua, Err(message.split(BEFORE_PATH).take(1).collect()))
                 }

@@ -1,17 +1,16 @@
 //! Encodes Lua values as JSON, by the rules in [`super::json`].
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
 use kvdb_core::kv::limits::JSON_DEPTH_MAX as DEPTH_MAX;
 use kvdb_core::kv::number::{EXACT_MAX, float_text};
 use mlua::{Lua, Table, Value};
-use serde_json::value::RawValue;
 
 use super::{headers, json_proxy};
 use crate::script::host::Host;
 use crate::script::luau::budget::OrMessage;
 use crate::script::luau::raw::{Cursor, Peeked, Slot, Stack, briefly};
+use crate::script::luau::stack::raise;
 use crate::script::numbers::{ROUNDED, may_be_rounded, whole};
 use crate::script::value::type_name;
 
@@ -26,32 +25,12 @@ pub(super) const BEFORE_PATH: &str = ", at ";
 /// Maximum size of the path in an error, in bytes.
 const PATH_BYTES_MAX: usize = 200;
 
-/// Encodes a value.
+/// Encodes a value. The message of a failure has the path to its cause.
 pub(super) fn to_text(
     host: &Host,
     lua: &Lua,
     array_mt: &Table,
     value: &Value,
-) -> mlua::Result<OrMessage<Vec<u8>>> {
-    encode(host, lua, array_mt, value, true)
-}
-
-/// The same for a response. No script reads that back, so a number may be a key.
-pub(super) fn to_response(
-    host: &Host,
-    lua: &Lua,
-    array_mt: &Table,
-    value: &Value,
-) -> mlua::Result<OrMessage<Vec<u8>>> {
-    encode(host, lua, array_mt, value, false)
-}
-
-fn encode(
-    host: &Host,
-    lua: &Lua,
-    array_mt: &Table,
-    value: &Value,
-    may_be_read: bool,
 ) -> mlua::Result<OrMessage<Vec<u8>>> {
     let may_meet_proxy = host.json_origins.borrow().is_some();
     let mut encoder = Encoder {
@@ -61,7 +40,7 @@ fn encode(
         may_meet_proxy,
         out: Vec::with_capacity(TEXT_BYTES),
         has_rounded: false,
-        number_key: None,
+        repeated_key: None,
         path: String::new(),
     };
     let mut done = Ok(());
@@ -75,10 +54,15 @@ fn encode(
         Ok(())
     })?;
     if encoder.has_rounded {
-        host.warn_or_fail(lua, ROUNDED)?;
+        return Err(raise(lua, ROUNDED));
     }
-    if let Some(key) = encoder.number_key.filter(|_| may_be_read && done.is_ok()) {
-        host.advise(lua, &format!("the number key {key} becomes the string \"{key}\" in JSON, and is not found as a number afterwards: use `tostring(key)`, or an array without gaps"))?;
+    if let Some(key) = encoder.repeated_key {
+        return Err(raise(
+            lua,
+            &format!(
+                "a table has both the number key {key} and the string \"{key}\", which are one name in JSON: always use `tostring(key)`"
+            ),
+        ));
     }
     match (done, encoder.path.trim_start_matches('.')) {
         (Ok(()), _) => Ok(Ok(encoder.out)),
@@ -108,8 +92,8 @@ struct Encoder<'a> {
     may_meet_proxy: bool,
     out: Vec<u8>,
     has_rounded: bool,
-    /// The first key of an object that is a number.
-    number_key: Option<i64>,
+    /// A number key of an object that has the same name as another key.
+    repeated_key: Option<i64>,
     /// The path to the value that has failed. It grows at its front while the error returns.
     path: String,
 }
@@ -283,7 +267,7 @@ impl Encoder<'_> {
         depth: usize,
     ) -> Result<(), Failed> {
         let (start, mut cursor) = (self.out.len(), Cursor::default());
-        let (mut large, mut has_repeated) = (BTreeSet::new(), false);
+
         self.raw("{");
         loop {
             if let Some(layout) = self.host.layout.get().filter(|_| texts.is_none()) {
@@ -298,12 +282,12 @@ impl Encoder<'_> {
             if let Some(name) = stack.text(key) {
                 self.string(name)?;
             } else {
-                let number = self.note_number_key(&stack.value(key)?)?;
+                let number = self.number_key(&stack.value(key)?)?;
                 digits = number.to_string();
                 let as_string = stack.push_field(table, &digits);
-                // A float and an int64 are different keys too, even if they are equal.
-                has_repeated |= !stack.value(as_string)?.is_nil()
-                    || (number.unsigned_abs() > EXACT_MAX && !large.insert(number));
+                if !stack.value(as_string)?.is_nil() {
+                    self.repeated_key = Some(number);
+                }
                 self.string(digits.as_bytes())?;
             }
             self.raw(":");
@@ -319,7 +303,7 @@ impl Encoder<'_> {
             stack.remove_from(key);
         }
         self.raw("}");
-        if has_repeated { self.keep_last_of_each_name(start) } else { Ok(()) }
+        Ok(())
     }
 
     /// Adds a field to the object that begins at this offset, unless its value is an unusual number.
@@ -345,20 +329,9 @@ impl Encoder<'_> {
         written.inspect_err(|_| self.within(&format!(".{}", String::from_utf8_lossy(name))))
     }
 
-    /// Rewrites the object that begins at this offset, with the values that a decoder would have kept.
-    fn keep_last_of_each_name(&mut self, start: usize) -> Result<(), Failed> {
-        let text = self.out.split_off(start);
-        self.host.budget.charge_bytes(text.len())?;
-        serde_json::from_slice::<BTreeMap<String, &RawValue>>(&text)
-            .and_then(|fields| serde_json::to_writer(&mut self.out, &fields))
-            .map_err(|error| Failed::Data(error.to_string()))
-    }
-
-    fn note_number_key(&mut self, key: &Value) -> Result<i64, Failed> {
-        let number = whole(key)
-            .ok_or_else(|| Failed::Data(format!("a {} cannot be a key", type_name(key))))?;
-        self.number_key.get_or_insert(number);
-        Ok(number)
+    fn number_key(&mut self, key: &Value) -> Result<i64, Failed> {
+        self.has_rounded |= may_be_rounded(key);
+        whole(key).ok_or_else(|| Failed::Data(format!("a {} cannot be a key", type_name(key))))
     }
 
     /// Adds a step to the front of the path. A step is never cut, because a part of a secret could not be masked.

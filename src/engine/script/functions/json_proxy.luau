@@ -1,6 +1,6 @@
 -- The behaviour of the proxies that `json_proxy.rs` describes. It runs once in a new machine.
 local host = ...
-local STATE, detour, bind, report_copy = host.state, host.detour, host.bind, host.report_copy
+local STATE, detour, bind, reject_copy = host.state, host.detour, host.bind, host.reject_copy
 local next, rawget, rawlen, type = next, rawget, rawlen, type
 local abs, clone, find, format = math.abs, table.clone, string.find, string.format
 
@@ -42,7 +42,7 @@ local function note_assignment(state, key, value)
 	if state[TEXTS][key] then
 		local copied = if value == rawget(state[FIELDS], key) then state[READ][value] else nil
 		if copied == false or (copied and find(copied, "^-?%d+$") and copied ~= format("%.0f", value)) then
-			report_copy(copied)
+			reject_copy()
 		end
 		if copied == state[TEXTS][key] then
 			state[READ][copied] = true

@@ -29,14 +29,11 @@ pub(super) fn install(lua: &Lua, host: &Rc<Host>) -> mlua::Result<()> {
     let detour = |_: &Host, lua: &Lua, (original, other): (Function, Function)| {
         with_detour(lua, &original, &other)
     };
-    let report_copy = |host: &Host, lua: &Lua, is_known: bool| match is_known {
-        true => host.warn_or_fail(lua, COPIED),
-        false => Err(raise(lua, COPIED)),
-    };
+    let reject_copy = |_: &Host, lua: &Lua, ()| Err::<(), _>(raise(lua, COPIED));
     let helpers = lua.create_table_from([
         ("detour", function(lua, host, detour)?),
         ("bind", function(lua, host, |_, _, (proxy, metatable)| bind(&proxy, metatable))?),
-        ("report_copy", function(lua, host, report_copy)?),
+        ("reject_copy", function(lua, host, reject_copy)?),
     ])?;
     helpers.raw_set("state", PROXY_STATE)?;
     let bytecode = compiled::bytecode(SOURCE, || compile::compile(SOURCE))?;

@@ -1,6 +1,6 @@
 //! The options of the functions for keys: conditions, expiry and the media type.
 
-use kvdb_core::error::Result;
+use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::record::is_media_type;
 use kvdb_core::kv::{Condition, Lifetime};
 use mlua::{Lua, Table, Value};
@@ -8,7 +8,7 @@ use mlua::{Lua, Table, Value};
 use crate::script::arguments::{self, Options};
 use crate::script::host::Host;
 use crate::script::luau::stack::raise;
-use crate::script::outline::advise_ignored;
+use crate::script::outline::reject_ignored;
 use crate::script::value;
 
 #[derive(Default)]
@@ -41,7 +41,7 @@ impl KeyOptions {
         options.checked(lua)
     }
 
-    /// Reads the last argument of another function. It may be a surplus result of some call, so an unknown name is only doubtful.
+    /// Reads the last argument of another function. It may be a surplus result of some call.
     pub(super) fn of_surplus(
         host: &Host,
         known: &Options<'_>,
@@ -49,22 +49,12 @@ impl KeyOptions {
         table: &Value,
     ) -> mlua::Result<Self> {
         let (mut options, lua) = (KeyOptions::default(), known.lua);
-        if let Value::Table(fields) = table
-            && !value::is_info(lua, table, info_mt)?
-        {
-            let mut is_reported = false;
-            let unknown = |problem: &str| {
-                host.budget.charge(1)?;
-                if std::mem::replace(&mut is_reported, true) {
-                    Ok(())
-                } else {
-                    host.warn_or_fail(lua, problem)
-                }
-            };
-            known.for_each_known(fields, |name, value| options.set(name, value), unknown)?;
+        let position = if known.function == "incr" { 3 } else { 2 };
+        if table.is_table() && !value::is_info(lua, table, info_mt)? {
+            known.for_each(position, table, |name, value| options.set(name, value))?;
         }
         // `gsub` returns a count after its string, and that is a common way to make a key.
-        let is_count = table.is_integer() && known.function != "incr";
+        let is_count = table.is_integer() || table.is_number();
         let (function, kind) = (known.function, table.type_name());
         let ignored = || {
             format!(
@@ -72,15 +62,9 @@ impl KeyOptions {
             )
         };
         if is_count {
-            advise_ignored(
-                host,
-                lua,
-                function,
-                if matches!(function, "set" | "incr" | "json.set") { 3 } else { 2 },
-                ignored,
-            )?;
+            reject_ignored(host, lua, function, position, ignored)?;
         } else if !table.is_nil() && !table.is_table() {
-            host.warn_or_fail(lua, &ignored())?;
+            return Err(raise(lua, &ignored()));
         }
         options.checked(lua)
     }
@@ -116,6 +100,12 @@ impl KeyOptions {
             _ => return Ok(self),
         };
         Err(raise(lua, &format!("{both} exclude each other")))
+    }
+
+    /// Recognizes an unmet `if_absent`, which a script may ignore: it only wanted to set a first value.
+    pub(super) fn expects_taken(&self) -> impl FnOnce(&Error) -> bool + use<> {
+        let if_absent = self.if_absent;
+        move |error| if_absent && matches!(error, Error::PreconditionFailed(_))
     }
 
     pub(super) fn condition(&self) -> Condition {

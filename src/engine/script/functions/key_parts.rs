@@ -28,7 +28,7 @@ pub(super) fn register(
                 Some(Argument::Other(part)) if value::is_info(lua, part, &info_mt)? => {
                     drop(parts.remove(at))
                 }
-                Some(Argument::Other(part)) => host.check_exact(lua, part)?,
+                Some(Argument::Other(part)) => numbers::check_exact(lua, part)?,
                 _ => {}
             }
         }

@@ -67,11 +67,12 @@ fn get(
     info_mt: &Table,
     (key, options): (Argument, Value),
 ) -> mlua::Result<Results> {
+    let key = host.key(lua, "get", key, Permission::Read)?;
     if !options.is_nil() {
         let known = Options { lua, function: "get", names: &[] };
         KeyOptions::of_surplus(host, &known, info_mt, &options)?;
     }
-    let key = match host.key(lua, "get", key, Permission::Read)? {
+    let key = match key {
         Ok(key) => key,
         Err(error) => return get_error(lua, &error),
     };
@@ -144,10 +145,10 @@ fn set(
     let bytes = match value {
         Argument::Text(bytes) => bytes,
         Argument::Other(value) => match value::stored(&value) {
-            Some(bytes) => host.check_exact(lua, &value).map(|()| bytes)?,
+            Some(bytes) => numbers::check_exact(lua, &value).map(|()| bytes)?,
             None if value.is_number() => {
                 let error = Err(Error::invalid("the value is not a finite number"));
-                return message_or_nil(lua, host.write_or_message(lua, "set", error)?);
+                return message_or_nil(lua, host.write_or_message(lua, "set", error, |_| false)?);
             }
             None => return Err(wrong_type(lua, "set", 2, "string or number", &value)),
         },
@@ -157,8 +158,9 @@ fn set(
         Err(error) => return lua_string(lua, error),
     };
     host.budget.charge_bytes(bytes.len())?;
+    let is_taken = options.expects_taken();
     let done = put(&mut *host.session()?, &key, &bytes, options, host.budget.limits().value_bytes);
-    message_or_nil(lua, host.write_or_message(lua, "set", done)?)
+    message_or_nil(lua, host.write_or_message(lua, "set", done, is_taken)?)
 }
 
 pub(super) fn put(
@@ -195,7 +197,7 @@ fn incr(
     let names = &["ttl", "initial_ttl", "if_absent", "if_version"];
     let options =
         KeyOptions::of_surplus(host, &Options { lua, function: "incr", names }, info_mt, &options)?;
-    host.check_exact(lua, &by)?;
+    numbers::check_exact(lua, &by)?;
     let by = match &by {
         Value::Nil => Ok(Number::Int(1)),
         Value::String(text) => Number::parse(&text.as_bytes()),
@@ -215,7 +217,7 @@ fn incr(
                     .check(txn, &key)
                     .and_then(|()| txn.increment(&key, by?, options.lifetime()?))
             };
-            host.write_or_message(lua, "incr", sum)?
+            host.write_or_message(lua, "incr", sum, options.expects_taken())?
         }
         Err(error) => Err(error),
     };
@@ -261,7 +263,7 @@ fn delete(
         let txn = &mut host.session()?.txn;
         options.condition().check(txn, &key).and_then(|()| txn.delete(&key).map(drop))
     };
-    message_or_nil(lua, host.write_or_message(lua, "delete", done)?)
+    message_or_nil(lua, host.write_or_message(lua, "delete", done, |_| false)?)
 }
 
 fn message_or_nil(lua: &Lua, result: OrMessage<()>) -> mlua::Result<Value> {

@@ -239,6 +239,9 @@ local function format_texts(format, ...)
 			if type(args[at]) == "string" and raw_find("diuxXof", kind, 1, true) then
 				args[at] = host.formatted_digits(args[at])
 			end
+			if type(args[at]) == "number" and math.abs(args[at]) >= 2 ^ 53 and raw_find("diuxXo", kind, 1, true) then
+				error(host.ROUNDED)
+			end
 			if kind == "%" or typeof(args[at]) ~= "int64" or not raw_find("diuxXof", kind, 1, true) then
 				return nil
 			end
@@ -257,7 +260,13 @@ end
 function string.format(format, ...)
 	for i = 1, select("#", ...) do
 		local value = select(i, ...)
-		if not PLAIN[type(value)] or (type(value) == "string" and #value >= 16 and #value <= 40 and raw_tonumber(value)) then
+		local kind = type(value)
+		if
+			if kind == "number"
+				then value >= 2 ^ 53 or value <= -2 ^ 53
+				elseif kind == "string" then #value >= 16 and #value <= 40 and raw_tonumber(value)
+				else not PLAIN[kind]
+		then
 			return format_texts(format, ...)
 		end
 	end
@@ -474,7 +483,7 @@ end
 -- Limits are only checked in Lua code. If the comparison is a library function, nothing interrupts the sort,
 -- and there is no way to find out whether it is one. So in a large sort, every comparison gets a Lua function
 -- around it.
-function table.sort(list, before)
+local function sort(list, before)
 	local length = if type(list) == "table" then rawlen(list) else 0
 	if before == nil then
 		local max = if length > 0 and type(rawget(list, 1)) == "number" then SORT_NUMBERS_MAX else SORT_MAX
@@ -492,7 +501,32 @@ function table.sort(list, before)
 	end)
 end
 
--- Time is the time of the transaction, in UTC.
+-- The keys of a page follow its records. They become a new list, since the script may hold the old one.
+local function sort_page(page, fields, before)
+	local records, keys, order = raw_move(page, 1, rawlen(page), 1, {}), fields.keys, {}
+	for i = 1, #records do
+		order[i] = i
+	end
+	sort(order, function(a, b)
+		return (before(records[a], records[b]))
+	end)
+	local sorted = setmetatable({}, getmetatable(keys))
+	for i, from in order do
+		page[i], sorted[i] = records[from], keys[from]
+	end
+	fields.keys = sorted
+end
+
+function table.sort(list, before)
+	local metatable = getmetatable(list)
+	local fields = type(metatable) == "table" and rawget(metatable, host.PAGE_MARK) and metatable.__index
+	if fields and #fields.keys == rawlen(list) then
+		return sort_page(list, fields, before or less)
+	end
+	return sort(list, before)
+end
+
+-- Time is the time of the transaction, in UTC unless a zone is named.
 os.clock = host.clock
 
 -- The calendar repeats itself after so many years.
@@ -506,20 +540,41 @@ local function date_field(fields, name, default)
 	return value // 1
 end
 
+local MISSPELLED = {
+	{ "hours", "hour" },
+	{ "minute", "min" },
+	{ "minutes", "min" },
+	{ "second", "sec" },
+	{ "seconds", "sec" },
+	{ "time_zone", "timezone" },
+	{ "tz", "timezone" },
+	{ "zone", "timezone" },
+}
+
 -- Luau refuses times before 1970. So it gets a month in the years from 2000 to 2399, and the rest is added.
 function os.time(fields)
 	if type(fields) ~= "table" then
 		return if fields == nil then seconds() else raw_time(fields)
 	end
+	for _, names in MISSPELLED do
+		if rawget(fields, names[1]) ~= nil and rawget(fields, names[2]) == nil then
+			error(`os.time has no field '{names[1]}': write '{names[2]}'`, 2)
+		end
+	end
 	local months = date_field(fields, "year") * 12 + date_field(fields, "month") - 1
 	local year = months // 12
 	local start = raw_time({ year = year % CYCLE + 2000, month = months % 12 + 1, day = 1, hour = 0 })
-	return start
+	local time = start
 		+ (year - 2000) // CYCLE * CYCLE_SECONDS
 		+ (date_field(fields, "day") - 1) * 86400
 		+ date_field(fields, "hour", 12) * 3600
 		+ date_field(fields, "min", 0) * 60
 		+ date_field(fields, "sec", 0)
+	local zone = rawget(fields, "timezone")
+	if zone ~= nil and type(zone) ~= "string" then
+		error("the field 'timezone' is an IANA name, such as \"Europe/Berlin\"", 2)
+	end
+	return if zone then host.time_in_zone(time, zone) else time
 end
 
 -- The conversions of `strftime` that Luau does not have: as others, or as functions of the time and of the
@@ -565,15 +620,7 @@ local CONVERSIONS = {
 	end,
 }
 
-function os.date(format, time)
-	format = if format == nil then "%c" else format
-	if type(format) ~= "string" or #format > 1024 then
-		error("bad argument #1 to `os.date`: string of at most 1024 bytes expected", 2)
-	end
-	if sub(format, 1, 1) ~= "!" then
-		format = "!" .. format
-	end
-	time = if time == nil then seconds() else time
+local function date_in_utc(format, time)
 	if raw_find(format, "%%[CDFGPRTVeghklnrstu]") then
 		local thursday = time + (3 - (raw_date("!%w", time) + 6) % 7) * 86400
 		format = raw_gsub(format, "%%(.)", function(letter)
@@ -582,6 +629,45 @@ function os.date(format, time)
 		end)
 	end
 	return raw_date(format, time)
+end
+
+local function date_in_zone(format, time, zone)
+	local offset, abbreviation, is_dst = host.zone_at(time // 1, zone)
+	if format == "*t" then
+		local fields = raw_date("!*t", time + offset)
+		-- With the zone, `os.time` takes the table back.
+		fields.isdst, fields.timezone = is_dst, zone
+		return fields
+	end
+	local minutes = math.abs(offset) // 60
+	local texts = {
+		Z = abbreviation,
+		s = raw_format("%d", time),
+		z = raw_format("%s%02d%02d", if offset < 0 then "-" else "+", minutes // 60, minutes % 60),
+	}
+	return date_in_utc("!" .. raw_gsub(format, "%%(.)", texts), time + offset)
+end
+
+function os.date(format, time, zone)
+	format = if format == nil then "%c" else format
+	if type(format) ~= "string" or #format > 1024 then
+		error("bad argument #1 to `os.date`: string of at most 1024 bytes expected", 2)
+	end
+	time = if time == nil then seconds() else raw_tonumber(time)
+	if time == nil or not (math.abs(time) < 1e12) then
+		error("bad argument #2 to `os.date`: a time in seconds expected; divide milliseconds by 1000", 2)
+	end
+	local is_utc = sub(format, 1, 1) == "!"
+	if type(zone) == "string" and not is_utc then
+		return date_in_zone(format, time, zone)
+	end
+	-- The `info` of `kvdb.get` has a hidden metatable.
+	if type(zone) == "number" then
+		host.reject_offset()
+	elseif zone ~= nil and zone ~= "UTC" and getmetatable(zone) ~= false then
+		error("bad argument #3 to `os.date`: the name of a time zone expected, and a format without '!'", 2)
+	end
+	return date_in_utc(if is_utc then format else "!" .. format, time)
 end
 
 math.random = host.random

@@ -7,7 +7,9 @@ use std::rc::Rc;
 
 use mlua::{Lua, Table, Value};
 
+use super::json::PAGE_MARK;
 use super::numbers::format_int64;
+use super::zones;
 use super::{json_proxy, packing};
 use crate::script::arguments::{self, lua_string};
 use crate::script::host::Host;
@@ -17,6 +19,7 @@ use crate::script::luau::raw;
 use crate::script::luau::stack::{LIBRARY, raise};
 use crate::script::luau::{compile, compiled};
 use crate::script::messages::{caught_message, caught_text, mask_if_cut};
+use crate::script::numbers::ROUNDED;
 use crate::script::numbers::integer;
 use crate::script::outline::Location;
 use crate::script::random::{between, float};
@@ -65,10 +68,11 @@ fn helpers(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     helpers.raw_set("formatted_digits", function(lua, host, packing::formatted_digits)?)?;
     helpers.raw_set("pack_integer", function(lua, host, packing::pack_integer)?)?;
     helpers.raw_set("unpack_integer", function(lua, host, packing::unpack_integer)?)?;
-    helpers.raw_set(
-        "advise",
-        function(lua, host, |host, lua, message: String| host.advise(lua, &message))?,
-    )?;
+    helpers.raw_set("ROUNDED", ROUNDED)?;
+    helpers.raw_set("PAGE_MARK", PAGE_MARK)?;
+    helpers.raw_set("zone_at", pure_function(lua, host, zones::zone_at)?)?;
+    helpers.raw_set("reject_offset", pure_function(lua, host, zones::reject_offset)?)?;
+    helpers.raw_set("time_in_zone", pure_function(lua, host, zones::time_in_zone)?)?;
     helpers.raw_set("search", pure_function(lua, host, search)?)?;
     helpers.raw_set(
         "weigh_pattern",
@@ -199,8 +203,9 @@ fn random(host: &Host, lua: &Lua, (low, high): (Value, Value)) -> mlua::Result<V
 
 /// `math.randomseed(seed)`.
 fn randomseed(host: &Host, lua: &Lua, seed: Value) -> mlua::Result<()> {
+    // It would give the same numbers to all calls at that time, and each call is seeded already.
     if is_from_clock(host, lua, arguments::finite(&seed).unwrap_or_default())? {
-        host.advise(lua, "a seed from the clock gives the same numbers to all calls at that time: remove `math.randomseed`, because each call is seeded already")?;
+        return Ok(());
     }
     match seed {
         Value::Integer(seed) => host.random.reseed(seed.cast_unsigned()),

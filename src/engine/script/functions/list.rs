@@ -15,7 +15,9 @@ use crate::script::host::Host;
 use crate::script::luau::binding::function;
 use crate::script::luau::raw::{FIRST, with_stack};
 use crate::script::luau::stack::raise;
+use crate::script::outline::is_open_prefix;
 use crate::script::session::Session;
+use crate::script::tools::prefixes::OPEN_PREFIX;
 use crate::script::value;
 
 /// Number of keys in the first batch. The size of the values decides about the following ones.
@@ -72,7 +74,7 @@ fn list(
     }
     let (found, has_limit) = (lua.create_table()?, listing.limit.is_some());
     let has_values = listing.values;
-    if let Some(last) = collect(host, listing, |rows| append(lua, &found, rows, has_values))? {
+    if let Some(last) = collect(host, lua, listing, |rows| append(lua, &found, rows, has_values))? {
         // `more` is the last key. It is no field of the list itself, which stays an array, nor a further result, which
         // would be an argument too many in `unpack(kvdb.list(…))`.
         let fields = lua.create_table()?;
@@ -102,7 +104,7 @@ fn records(
         list_options(lua, "json.list", host.or_raise(lua, "json.list", allowed)?, &options)?;
     let (found, keys, has_limit) =
         (lua.create_table()?, lua.create_table()?, listing.limit.is_some());
-    let last = collect(host, listing, |rows| {
+    let last = collect(host, lua, listing, |rows| {
         append(lua, &keys, rows, false)?;
         rows.iter().try_for_each(|(_, record)| {
             let wrong = |why| {
@@ -188,6 +190,7 @@ fn go_after(range: &mut ListRange, key: Bytes) {
 /// machine. Returns the last key if there are more.
 fn collect(
     host: &Host,
+    lua: &Lua,
     mut listing: Listing,
     add: impl Fn(&[(Bytes, Record)]) -> mlua::Result<()>,
 ) -> mlua::Result<Option<Bytes>> {
@@ -206,7 +209,12 @@ fn collect(
         let skipped = listing.skip.min(count);
         let taken = left.min(count - skipped);
         (listing.skip, left) = (listing.skip - skipped, left - taken);
-        add(batch.get(skipped..skipped + taken).unwrap_or_default())?;
+        let rows = batch.get(skipped..skipped + taken).unwrap_or_default();
+        let (prefix, keys) = (&listing.range.prefix, rows.iter().map(|(key, _)| key));
+        if has_longer_name(prefix, keys) && is_open_prefix(host, lua, "list", prefix)? {
+            return Err(raise(lua, OPEN_PREFIX));
+        }
+        add(rows)?;
         last = batch.into_iter().take(skipped + taken).next_back().map(|(key, _)| key).or(last);
         if skipped + taken < count {
             return Ok(last);
@@ -217,6 +225,15 @@ fn collect(
         }
         batch_keys = (BATCH_BYTES / (bytes / count).max(1)).clamp(1, BATCH_KEYS_MAX);
     }
+}
+
+/// Returns true if a key continues the last part of a prefix, as `cart:anna` does for `cart:ann`.
+pub(super) fn has_longer_name<'k>(
+    prefix: &[u8],
+    mut keys: impl Iterator<Item = &'k Bytes>,
+) -> bool {
+    prefix.last().is_some_and(|last| *last != b':')
+        && keys.any(|key| key.get(prefix.len()).is_some_and(|next| *next != b':'))
 }
 
 /// Appends keys to a list, or pairs of key and value.

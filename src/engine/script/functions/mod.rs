@@ -5,8 +5,8 @@
 //!
 //! There are three kinds of failure:
 //! - A wrong argument, such as a table for a key, is a Lua error.
-//! - If the data or the permissions refuse an operation, the function returns a message. The script goes on,
-//!   unless it has called `kvdb.strict()`.
+//! - If the data or the permissions refuse an operation, the function returns a message if the script looks at
+//!   it, and otherwise raises it.
 //! - A limit, or damaged data, ends the call.
 
 mod app;
@@ -38,6 +38,7 @@ mod request;
 mod require;
 mod response;
 mod tokens;
+mod zones;
 
 use std::rc::Rc;
 
@@ -67,7 +68,7 @@ pub(super) fn kvdb(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     let array_mt = lua.create_table()?;
     kvdb.raw_set("now", function(lua, host, |host, _, ()| host.now())?)?;
     let strict = |host: &Host, _: &Lua, ()| {
-        host.warnings.borrow_mut().is_strict = true;
+        host.is_strict.set(true);
         Ok(())
     };
     kvdb.raw_set("strict", function(lua, host, strict)?)?;

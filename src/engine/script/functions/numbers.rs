@@ -1,4 +1,4 @@
-//! `kvdb.compare`, and `string.format` for integers beyond 2^53.
+//! `kvdb.compare`, `kvdb.int64`, `kvdb.muldiv`, and `string.format` for integers beyond 2^53.
 
 use std::cmp::Ordering;
 use std::rc::Rc;
@@ -11,20 +11,51 @@ use crate::script::luau::binding::pure_function;
 use crate::script::luau::stack::raise;
 use crate::script::numbers::{self, int64};
 
-/// Adds `kvdb.compare`.
+/// Adds the functions to `kvdb`.
 pub(super) fn register(lua: &Lua, host: &Rc<Host>, kvdb: &Table) -> mlua::Result<()> {
+    kvdb.raw_set("int64", pure_function(lua, host, make_int64)?)?;
+    kvdb.raw_set("muldiv", pure_function(lua, host, muldiv)?)?;
     kvdb.raw_set("compare", pure_function(lua, host, compare)?)
 }
 
 /// Returns -1, 0 or 1: the first number is less than the second, equal, or greater.
 fn compare(_: &Host, lua: &Lua, (a, b): (Value, Value)) -> mlua::Result<i8> {
     for (position, value) in [(1, &a), (2, &b)] {
+        numbers::check_exact(lua, value)?;
         if numbers::whole(value).is_none() && !value.is_number() {
             return Err(wrong_type(lua, "compare", position, "number", value));
         }
     }
     let order = numbers::compare(&a, &b);
     order.map(|order| order as i8).ok_or_else(|| raise(lua, "nan cannot be compared"))
+}
+
+/// Makes an exact integer of digits, or of a number that is exact already.
+fn make_int64(_: &Host, lua: &Lua, value: Value) -> mlua::Result<Value> {
+    numbers::check_exact(lua, &value)?;
+    let int = numbers::whole(&value).or_else(|| value.as_string()?.to_str().ok()?.parse().ok());
+    let int = int.ok_or_else(|| {
+        raise(lua, "`kvdb.int64` takes a whole number or its digits, from -2^63 to 2^63 - 1")
+    })?;
+    numbers::integer(lua, int)
+}
+
+/// Returns `a * b // c` and `a * b % c`, with an exact product.
+fn muldiv(_: &Host, lua: &Lua, (a, b, c): (Value, Value, Value)) -> mlua::Result<(Value, Value)> {
+    let exact = |position, value: &Value| {
+        numbers::check_exact(lua, value)?;
+        numbers::whole(value)
+            .map(i128::from)
+            .ok_or_else(|| wrong_type(lua, "muldiv", position, "whole number", value))
+    };
+    let (product, divisor) = (exact(1, &a)? * exact(2, &b)?, exact(3, &c)?);
+    let quotient = numbers::floor_div(product, divisor)
+        .ok_or_else(|| raise(lua, "`kvdb.muldiv`: division by zero"))?;
+    let result = |int| match i64::try_from(int) {
+        Ok(int) => numbers::integer(lua, int),
+        Err(_) => Err(raise(lua, "`kvdb.muldiv`: the result does not fit in an int64")),
+    };
+    Ok((result(quotient)?, result(product - quotient * divisor)?))
 }
 
 /// Makes the text of an `Int64` for a conversion of `string.format`: with its flags, width and precision, as in

@@ -72,9 +72,7 @@ pub(super) fn metatable(
     let decode: Function = json.raw_get("decode")?;
     let missing_cookie = function(lua, host, |host, lua, (_, name): (Value, Value)| {
         let Some(name) = string_or_none(&name) else { return Ok(()) };
-        cached::check_listed(host, lua, "cookie", &name)?;
-        host.session()?.observed.headers.note_missing_cookie(name);
-        Ok(())
+        cached::check_listed(host, lua, "cookie", &name)
     })?;
     let cookies_mt = reading_by(lua, missing_cookie)?;
     let read = function(lua, host, move |host, lua, (request, name): (Table, Value)| {

@@ -12,7 +12,7 @@ use crate::script::arguments::{self, lua_string, string_or_none, wrong_type};
 use crate::script::host::Host;
 use crate::script::luau::binding::{function, proxy};
 use crate::script::luau::stack::raise;
-use crate::script::response::ResponseBuilder;
+
 use crate::script::session::Session;
 use crate::script::value;
 
@@ -84,20 +84,17 @@ pub(super) fn output_error(max: usize) -> Error {
     Error::TooLarge { limit: "output of a script", max: max as u64 }
 }
 
-/// Reports a change of the response's head that has no effect, because something was printed.
-fn check_in_time(
-    host: &Host,
-    lua: &Lua,
-    what: &str,
-    is_change: impl FnOnce(&ResponseBuilder) -> bool,
-) -> mlua::Result<()> {
-    let is_late = host
-        .session()
-        .map(|session| !session.answer.body.is_empty() && is_change(&session.answer))?;
-    if !is_late {
-        return Ok(());
+/// Sets the status. In strict mode, it fails if that is an error which can no longer be sent.
+fn set_status(host: &Host, lua: &Lua, status: u16) -> mlua::Result<()> {
+    let answer = &mut host.session()?.answer;
+    if host.is_strict.get() && status >= 400 && answer.status() < 400 && !answer.body.is_empty() {
+        return Err(raise(
+            lua,
+            "a status has no effect after output: set it before printing, or call `kvdb.abort(status, text)` to refuse the request",
+        ));
     }
-    host.advise(lua, &format!("{what} has no effect after output: set it before printing, or call `kvdb.abort(status, text)` to refuse the request"))
+    answer.set_status(status);
+    Ok(())
 }
 
 fn redirect(host: &Host, lua: &Lua, (url, code): (Value, Value)) -> mlua::Result<()> {
@@ -108,7 +105,7 @@ fn redirect(host: &Host, lua: &Lua, (url, code): (Value, Value)) -> mlua::Result
             .ok_or_else(|| raise(lua, "a redirect's code is 301, 302, 303, 307 or 308"))?,
     };
     let is_app = host.session()?.request.app.is_some();
-    check_in_time(host, lua, "a redirect", |_| !is_app)?;
+
     let answer = &mut host.session()?.answer;
     // Like any late status, a redirect after output has no effect.
     if is_app {
@@ -121,18 +118,10 @@ fn redirect(host: &Host, lua: &Lua, (url, code): (Value, Value)) -> mlua::Result
 }
 
 fn exit(host: &Host, lua: &Lua, code: Value) -> mlua::Result<()> {
-    let code = match &code {
-        Value::Nil => None,
-        code => Some(status(lua, code)?),
-    };
-    check_in_time(host, lua, "a status", |answer| {
-        code.is_some_and(|code| code != answer.status())
-    })?;
-    let answer = &mut host.session()?.answer;
-    if let Some(code) = code {
-        answer.set_status(code);
+    if !code.is_nil() {
+        write_status(host, lua, &code)?;
     }
-    answer.exit();
+    host.session()?.answer.exit();
     host.exit(lua)
 }
 
@@ -156,9 +145,7 @@ fn abort(host: &Host, lua: &Lua, (code, message): (Value, Value)) -> mlua::Resul
     if message.len() > max {
         return Err(host.budget.fail(output_error(max)));
     }
-    if host.session()?.answer.commit {
-        host.advise(lua, "`kvdb.abort` discards the writes in spite of `kvdb.commit()`: end with `kvdb.exit` or `kvdb.respond` to keep them")?;
-    }
+
     host.session()?.answer.abort(status, message);
     host.exit(lua)
 }
@@ -170,10 +157,7 @@ pub(super) fn read_status(session: &Session) -> Value {
 
 /// Handles `kvdb.status = value`.
 pub(super) fn write_status(host: &Host, lua: &Lua, value: &Value) -> mlua::Result<()> {
-    let status = status(lua, value)?;
-    check_in_time(host, lua, "a status", |answer| status != answer.status())?;
-    host.session()?.answer.set_status(status);
-    Ok(())
+    set_status(host, lua, status(lua, value)?)
 }
 
 pub(super) fn status(lua: &Lua, value: &Value) -> mlua::Result<u16> {
@@ -204,7 +188,7 @@ fn headers(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
             Value::Nil => None,
             value => Some(header_value(lua, "header", 2, value)?),
         };
-        check_in_time(host, lua, "a header", |answer| value.as_deref() != answer.header(&name))?;
+
         let answer = &mut host.session()?.answer;
         if answer.header_count() >= HEADERS_MAX {
             return Err(raise(lua, &format!("an answer has at most {HEADERS_MAX} headers")));

@@ -20,6 +20,7 @@ use crate::script::arguments::{
 use crate::script::host::Host;
 use crate::script::luau::binding::{function, proxy};
 use crate::script::luau::stack::raise;
+use crate::script::outline::is_open_prefix;
 use crate::script::random::Purpose;
 use crate::script::session::Session;
 use crate::script::value;
@@ -38,7 +39,7 @@ fn scope(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     let read = function(lua, host, |host, lua, (_, name): (Value, Value)| {
         let session = host.session()?;
         match string_or_none(&name).as_deref() {
-            Some("prefix") => lua_string(lua, &session.scope.effective().prefix),
+            Some("prefix") => lua_string(lua, session.scope.prefix()),
             Some("permissions") => {
                 lua.create_sequence_from(session.scope.effective().words()).map(Value::Table)
             }
@@ -48,7 +49,11 @@ fn scope(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     let write = function(lua, host, |host, lua, (_, name, value): (Value, Value, Value)| {
         match (string_or_none(&name).as_deref(), &value) {
             (Some("prefix"), Value::String(prefix)) => {
-                host.session()?.scope.set_prefix(value::bytes(prefix));
+                let prefix = value::bytes(prefix);
+                match is_open_prefix(host, lua, "scope", &prefix)? {
+                    true => host.session()?.scope.set_whole_key(prefix),
+                    false => host.session()?.scope.set_prefix(prefix),
+                }
                 Ok(())
             }
             (Some("permissions"), Value::Table(words)) => {
@@ -108,10 +113,15 @@ fn access_token(host: &Host, lua: &Lua, options: Value) -> mlua::Result<MultiVal
         }
         Ok(())
     })?;
+    if let Some(prefix) = &mut asked.prefix
+        && is_open_prefix(host, lua, "access_token", prefix)?
+    {
+        *prefix = [prefix, &b":"[..]].concat().into();
+    }
     let words = asked.permissions.as_ref().map(|words| permissions(lua, words)).transpose()?;
     host.budget.charge(MINT_STEPS)?;
     let minted = mint(host, lua, &mut *host.session()?, &asked, words);
-    match host.write_or_message(lua, "access_token", minted)? {
+    match host.write_or_message(lua, "access_token", minted, |_| false)? {
         Ok(token) => value_or_message(lua, Ok(lua_string(lua, token)?)),
         Err(error) => value_or_message(lua, Err(error)),
     }

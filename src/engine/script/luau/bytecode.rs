@@ -10,7 +10,7 @@ const GET_GLOBAL: u8 = 7;
 const SET_GLOBAL: u8 = 8;
 const GET_IMPORT: u8 = 12;
 /// The instructions that have a second word.
-const LONG: [u8; 33] = [
+pub(super) const LONG: [u8; 33] = [
     7, 8, 12, 15, 16, 20, 27, 28, 29, 30, 31, 32, 53, 55, 58, 60, 66, 74, 75, 77, 78, 79, 80, 83,
     84, 85, 86, 87, 88, 90, 91, 93, 94,
 ];
@@ -20,6 +20,8 @@ pub(in crate::script) struct GlobalUse<'b> {
     pub(in crate::script) name: &'b str,
     pub(in crate::script) line: usize,
     pub(in crate::script) is_assignment: bool,
+    /// The position of the name among the constants of its function.
+    pub(in crate::script) constant: u32,
 }
 
 /// Returns all uses in a script, or `None` if its bytecode has an unknown form.
@@ -124,6 +126,7 @@ impl<'b> Reader<'b> {
                 name: str::from_utf8(name).ok()?,
                 line,
                 is_assignment: operation == SET_GLOBAL,
+                constant,
             });
         }
         Some(())

@@ -103,3 +103,34 @@ pub(in crate::script) fn probed_names<'s>(tokens: &[Located<'s>]) -> BTreeSet<&'
         (0..tokens.len()).filter_map(|at| probed(at, &found)).collect()
     })
 }
+
+/// Returns the names that a source tests for nil, as in `if DEBUG then` and `LIMIT or 10`.
+pub(in crate::script) fn tested_names<'s>(tokens: &[Located<'s>]) -> BTreeSet<&'s str> {
+    use Token::{Sign, Word};
+    let tested = |at| {
+        let (before, [(_, Word(name)), after @ ..]) = tokens.split_at(at) else { return None };
+        let is_test = match (before, after) {
+            (
+                _,
+                [(_, Sign("=" | "~")), (_, Sign("=")), (_, Word("nil" | "true" | "false")), ..],
+            )
+            | ([.., (_, Word("nil")), (_, Sign("=" | "~")), (_, Sign("="))], _) => true,
+            // It is an operand of a comparison, or a field.
+            (
+                [.., (_, Sign("=" | "~" | "<" | ">")), (_, Sign("="))]
+                | [.., (_, Sign("<" | ">" | "." | ":"))],
+                _,
+            ) => false,
+            (_, [(_, Word("and" | "or" | "then")), ..])
+            | ([.., (_, Word("not" | "while"))], _)
+            | (
+                [.., (_, Word("type" | "typeof" | "if" | "elseif")), (_, Sign("("))],
+                [(_, Sign(")")), ..],
+            ) => true,
+            ([.., (_, Word("local")), (_, Word(alias)), (_, Sign("="))], _) => alias == name,
+            _ => false,
+        };
+        is_test.then_some(*name)
+    };
+    (0..tokens.len()).filter_map(tested).collect()
+}

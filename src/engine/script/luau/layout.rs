@@ -1,7 +1,8 @@
 //! Everything that relies on the private memory layout of Luau or mlua.
 //!
-//! `Cargo.toml` pins both versions, and each VM [verifies](Layout::verify) the layouts against values that it knows. Only that
-//! check makes a [`Layout`]. Without one, modules are not kept and every step goes through mlua, which is slower but the same.
+//! `Cargo.toml` pins both versions, and each VM [verifies](Layout::verify) the layouts against values that it knows. No script
+//! runs on a VM that fails this check. Tests also run without a [`Layout`]: then modules are not kept and every step goes
+//! through mlua, which is slower but the same.
 
 #![expect(unsafe_code, reason = "the private layouts of Luau and mlua")]
 
@@ -79,7 +80,9 @@ struct State([usize; 4], *const CallInfo);
 
 #[repr(C)]
 struct CallInfo {
-    _slots_and_code: [usize; 4],
+    registers: *const TValue,
+    function: *const TValue,
+    _top_and_code: [usize; 2],
     next_instruction: *const u32,
     wanted_results: c_int,
 }
@@ -87,6 +90,7 @@ struct CallInfo {
 /// The opcodes with which a function ends.
 const CLOSE_UPVALUES: u8 = 11;
 const RETURN: u8 = 22;
+const CALL: u8 = 21;
 
 unsafe extern "C" {
     /// Unlike a comparison of slices, it may read the padding of values.
@@ -273,6 +277,54 @@ impl Layout {
         unsafe { lua.exec_raw::<()>((&anchor, Variadic::from(roots)), |state| walk.run(state))? };
         Ok(Snapshot { anchor, contents: walk.contents })
     }
+}
+
+/// An instruction of a function that is on the stack. It must not outlive the running host function.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct Instruction(*const u32);
+
+impl Instruction {
+    /// The call that the function at a level is making. `None` if that is no Lua function, or if an operator has called.
+    pub(super) fn pending_call(lua: &Lua, level: usize) -> Option<Self> {
+        lua.inspect_stack(level, |frame| frame.source().what != "C")
+            .filter(|is_lua| *is_lua && level > 0)?;
+        // SAFETY: the VM's layout is verified. The frame exists, and as a Lua function it has run an instruction.
+        let (call, wanted) = lua.exec_raw_lua(|lua| unsafe {
+            let frame = (*lua.state().cast::<State>()).1.sub(level);
+            (Instruction((*frame).next_instruction.sub(1)), (*frame.add(1)).wanted_results)
+        });
+        // The second word of another instruction never has both the opcode and the count.
+        let [operation, _, _, count] = call.word().to_le_bytes();
+        (operation == CALL && c_int::from(count) - 1 == wanted).then_some(call)
+    }
+
+    pub(super) fn word(self) -> u32 {
+        // SAFETY: the code is our own compiler's, whose jumps stay within a function, and whose paths all end with a return.
+        unsafe { *self.0 }
+    }
+
+    /// The word at a distance. The caller may only follow the flow of the code.
+    pub(super) fn after(self, words: i32) -> Self {
+        Instruction(self.0.wrapping_offset(words as isize))
+    }
+}
+
+/// The function in a register and its first argument, if that is a number, and if both wait for the pending call at a level.
+pub(super) fn waiting_call(
+    lua: &Lua,
+    level: usize,
+    register: usize,
+) -> Option<(*const c_void, f64)> {
+    let pending = usize::from(Instruction::pending_call(lua, level)?.word().to_le_bytes()[1]);
+    // SAFETY: both frames exist. The position of the called function confirms the registers, and those below it are in use.
+    lua.exec_raw_lua(|lua| unsafe {
+        let frame = (*lua.state().cast::<State>()).1.sub(level);
+        let is_waiting = register + 1 < pending
+            && (*frame).registers.wrapping_add(pending) == (*frame.add(1)).function;
+        let function = is_waiting.then(|| (*frame).registers.add(register))?;
+        ((*function).2 == ffi::LUA_TFUNCTION && (*function.add(1)).2 == ffi::LUA_TNUMBER)
+            .then(|| ((*function).0.cast(), *function.add(1).cast::<f64>()))
+    })
 }
 
 /// Returns true if the running code belongs to a coroutine.

@@ -14,6 +14,7 @@ pub(super) mod globals;
 pub(super) mod layout;
 pub(super) mod lexer;
 pub(super) mod raw;
+pub(super) mod results;
 mod sampler;
 pub(super) mod sandbox;
 pub(super) mod shapes;

@@ -50,7 +50,8 @@ impl Sandbox {
         let load = |source: &str| {
             load_bytecode(&lua, "probe", &compiled::bytecode(source, || compile(source))?)
         };
-        host.layout.set(Layout::verify(&lua, load)?);
+        let unknown = || mlua::Error::runtime("this build of Luau has an unknown memory layout");
+        host.layout.set(Some(Layout::verify(&lua, load)?.ok_or_else(unknown)?));
         let all = fallible::globals(&lua)?;
         numbers::install(&lua)?;
         let kvdb = functions::kvdb(&lua, host)?;

@@ -55,8 +55,7 @@ pub(in crate::script) struct HeaderReads {
     pub(in crate::script) names: BTreeSet<String>,
     /// True if the script has enumerated, copied or changed the headers. Later reads cannot be observed.
     pub(in crate::script) has_all: bool,
-    /// The cookies that a cached call has looked up in vain.
-    pub(in crate::script) missing_cookies: BTreeSet<String>,
+
     /// The keys of its signature checks, and true if one of them has matched the request's signature.
     pub(in crate::script) signature: Option<(Signer, bool)>,
 }
@@ -66,12 +65,6 @@ impl HeaderReads {
         let (earlier, was_valid) = self.signature.unwrap_or_default();
         let signer = Sha256::new_with_prefix(earlier).chain_update(key).finalize();
         self.signature = Some((signer.into(), was_valid || is_valid));
-    }
-
-    pub(in crate::script) fn note_missing_cookie(&mut self, name: String) {
-        if name.len() <= NAME_BYTES_MAX && self.missing_cookies.len() < NAMES_MAX {
-            self.missing_cookies.insert(name);
-        }
     }
 
     pub(in crate::script) fn note(&mut self, name: &[u8]) {

@@ -85,14 +85,4 @@ impl Observed {
     pub fn has_passed_signature(&self) -> bool {
         self.headers.signature.is_some_and(|(_, is_valid)| is_valid)
     }
-
-    /// The cookies that the script has looked up in vain, if its path is cached.
-    pub fn missing_cookies(&self) -> impl Iterator<Item = &str> {
-        self.headers.missing_cookies.iter().map(String::as_str)
-    }
-
-    /// The headers that the script has looked up by name, if the call observes them.
-    pub fn header_names(&self) -> impl Iterator<Item = &str> {
-        self.headers.names.iter().map(String::as_str)
-    }
 }

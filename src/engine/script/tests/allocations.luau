@@ -66,10 +66,10 @@ keep(kvdb.json.encode(kvdb.json.decode(("["):rep(n // 3 + 1) .. ("]"):rep(n // 3
 
 local big = kvdb.json.decode(kvdb.get("big"))
 for j = 1, n do keep(big + j * i) end
-keep(big .. i, -big, kvdb.compare(big, n), string.format("%d", big), table.concat({ big, i }), math.max(big, 1))
+keep(big .. i, -big, kvdb.compare(big, n), kvdb.int64(tostring(big)), (kvdb.muldiv(big, n, n + 1)), string.format("%d", big), table.concat({ big, i }), math.max(big, 1))
 
 kvdb.set("a" .. i, ("v"):rep(n * 30) .. i, { ttl = 60 }) keep(kvdb.get("a" .. i)) keep(kvdb.get("large"))
-keep(kvdb.get("")) keep(kvdb.get(i), kvdb.get("none"), kvdb.set(i, i, { type = "a/b" }))
+keep(select(3, kvdb.get(""))) keep(kvdb.get(i), kvdb.get("none"), kvdb.set(i, i, { type = "a/b" }))
 keep(kvdb.set("k", "w", { if_absent = true }), kvdb.incr("k", 1), kvdb.incr("big", i), kvdb.delete("a" .. i - 2))
 keep(kvdb.expire("k", 0.5), kvdb.json.or_nil(missing, i), string.unpack("i8", string.pack("i8", "9007199254740993")))
 

@@ -199,13 +199,10 @@ fn a_table_that_is_raised_is_reported_with_its_text() {
 }
 
 #[test]
-fn a_list_that_is_cut_unnoticed_logs_a_warning() {
+fn a_list_that_is_cut_unnoticed_fails_the_call() {
     let mut world = (0..=10_000).fold(world(), |world, n| world.with(&format!("k{n}"), ""));
-    let log = world.run("\nkvdb.print(#kvdb.list('k'))").log;
-    assert!(
-        matches!(&log[..], [line] if line.starts_with(crate::script::LIST_WARNING) && line.contains("line 2")),
-        "{log:?}"
-    );
+    let message = world.fails("\nkvdb.set('count', #kvdb.list('k'))");
+    assert!(message.contains("line 2") && message.contains("10000"), "{message}");
     for source in
         ["kvdb.list('k', {limit = 10000})", "assert(kvdb.list('k').more)", "kvdb.list('k1')"]
     {
@@ -252,7 +249,8 @@ fn a_rejected_write_fails_a_private_script() {
         let outcome = app("POST", "/").run(source);
         assert!(outcome.result.is_err() && outcome.rows.is_empty(), "{source}: {outcome:?}");
     }
-    assert!(app("GET", "/").fails("kvdb.set('k', 1)").contains("read-only"));
+    let on_get = app("GET", "/").run("kvdb.set('k', 1)").result;
+    assert!(matches!(on_get, Err(Error::Forbidden(why)) if why.contains("read-only")));
     let unmet = "kvdb.set('k', 2, {if_absent = true}) kvdb.print('on')";
     assert_eq!(app("POST", "/").with("k", "1").prints(unmet), "on");
 }
@@ -279,7 +277,8 @@ fn records_are_json() {
         ("kvdb.json.set('', 1)", "at least one byte"),
         ("kvdb.json.set('text', 1, {if_absent = true})", "exists"),
     ] {
-        assert!(world.fails(source).contains(why), "{source}: {}", world.fails(source));
+        let error = world.run(source).result.unwrap_err().to_string();
+        assert!(error.contains(why), "{source}: {error}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Calls every function with a bad value in each position. In a strict bucket, each such call fails or has a reason not to.
+//! Calls every function with a bad value in each position. Each such call fails or has a reason not to.
 
 use std::collections::BTreeSet;
 
@@ -16,6 +16,8 @@ const CALLS: &str = "
     changes
     commit
     compare 1 | 2
+    int64 '1'
+    muldiv 1 | 2 | 3
     cookie 'a' | 'b'? | {}?
     delete 'k' | {}?
     duplicate 'text'?
@@ -83,6 +85,7 @@ fn reason_to_accept(function: &str, position: usize, value: &str) -> Option<&'st
         ("key" | "log" | "print" | "say", _, SURPLUS) => "it takes any number of values",
         ("log" | "print" | "say", _, UNREPRESENTABLE) => "it shows the value as `tostring` does",
         ("duplicate" | "json.or_nil", 1, _) => "it examines any value",
+        ("list", 1, "nil") => "a call that writes nothing may list with an optional prefix",
         ("input", 2, _) => "a wrong source is the caller's mistake, and gets 400",
         ("jwt.verify", 1, WRONG_TYPE) | ("ed25519.verify", 3, WRONG_TYPE) => {
             "whatever a client sends is just not valid"

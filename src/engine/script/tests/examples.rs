@@ -87,7 +87,7 @@ fn scope() {
         "200
         content-type: text/plain
         x-kvdb-refused-writes: 1
-        > scope prefix: \\nscope permissions: read write enumerate delete \\nerror setting: the permission covers only keys that begin with `users:1:`\\n
+        > scope prefix: \\nscope permissions: read write enumerate delete \\n
         users:1:name = bob",
     );
 }

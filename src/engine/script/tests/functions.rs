@@ -156,7 +156,11 @@ fn writes_are_kept_below_status_400_or_with_commit() {
         ("kvdb.exit(400)", false),
         ("kvdb.status = 500", false),
         ("kvdb.status = 404 kvdb.print('x')", false),
-        ("kvdb.print('x') kvdb.exit(403)", true),
+        ("kvdb.print('x') kvdb.exit(403)", false),
+        ("kvdb.print('x') kvdb.status = 409 kvdb.exit(kvdb.status)", false),
+        ("kvdb.print('x') kvdb.status = 409 kvdb.redirect('/error')", false),
+        ("kvdb.print('x') kvdb.exit(201)", true),
+        ("kvdb.commit() kvdb.print('x') kvdb.exit(403)", true),
         ("kvdb.commit() kvdb.exit(403)", true),
         ("kvdb.commit() kvdb.status = 500", true),
         ("kvdb.exit(403) kvdb.commit()", false),
@@ -192,15 +196,13 @@ fn abort_replaces_the_answer() {
 #[test]
 fn set_stores_text_and_numbers() {
     let outcome = world().run(
-        "for k, v in pairs({s = 'text', i = 5, f = 0.1, whole = 3.0, big = 2^60, e = 1e300}) do
+        "for k, v in pairs({s = 'text', i = 5, f = 0.1, whole = 3.0, big = 2^52, e = 1e300}) do
             assert(kvdb.set(k, v) == nil)
         end",
     );
     expect(
         &outcome,
-        &format!(
-            "{PLAIN}\nbig = 1152921504606846976\ne = 1e300\nf = 0.1\ni = 5\ns = text\nwhole = 3"
-        ),
+        &format!("{PLAIN}\nbig = 4503599627370496\ne = 1e300\nf = 0.1\ni = 5\ns = text\nwhole = 3"),
     );
     assert_eq!(
         world().prints("kvdb.print(kvdb.set('a', 0/0))"),
@@ -435,10 +437,10 @@ fn a_script_has_only_the_permissions_of_its_caller() {
 fn the_scope_cannot_exceed_the_callers_permissions() {
     let mut world = world().with("a:1", "x").with("b:1", "y");
     world.grant.prefix = Bytes::from_static(b"a:");
-    let widen = "kvdb.scope.prefix = '' kvdb.print(kvdb.scope.prefix, (kvdb.get('b:1')))";
-    assert_eq!(world.prints(widen), "a:nil");
-    let other = "kvdb.scope.prefix = 'b:' kvdb.print(#kvdb.scope.permissions, (kvdb.get('b:1')), (kvdb.get('a:1')))";
-    assert_eq!(world.prints(other), "0nilnil");
+    let widen = "kvdb.scope.prefix = '' local value, _, err = kvdb.get('b:1') kvdb.print(kvdb.scope.prefix, value, err ~= nil)";
+    assert_eq!(world.prints(widen), "a:niltrue");
+    let other = "kvdb.scope.prefix = 'b:' kvdb.print(#kvdb.scope.permissions, (pcall(kvdb.get, 'b:1')), (pcall(kvdb.get, 'a:1')))";
+    assert_eq!(world.prints(other), "0falsefalse");
     world.grant.permissions = vec![Permission::Read].into();
     let more = "kvdb.scope.permissions = {'read', 'write'} kvdb.print(table.concat(kvdb.scope.permissions, ','), kvdb.set('a:1', 'z'))";
     assert_eq!(world.prints(more), "readthe permission `write` is missing");
@@ -522,7 +524,7 @@ fn json_keeps_integers_nulls_and_empty_arrays() {
         ("{1, 2, 'x'}", "[1,2,\"x\"]"),
         ("{a = 1}", "{\"a\":1}"),
         ("{[1] = 1, [3] = 3}", "{\"1\":1,\"3\":3}"),
-        ("2^53", "9007199254740992"),
+        ("2^53 - 1", "9007199254740991"),
         ("1.0", "1"),
         ("nil", "null"),
     ] {
@@ -564,14 +566,14 @@ fn large_integers_are_exact_everywhere() {
         kvdb.set('set', n)
         kvdb.incr('incr', n)
         kvdb.incr('incr', kvdb.json.decode('-1'))
-        kvdb.print(n, ' ', tostring(n), ' ', n .. '!', ' ', 'n' .. n, ' ', n + 1, ' ', n - 9007199254740992, ' ', typeof(n), ' ')
+        kvdb.print(n, ' ', tostring(n), ' ', n .. '!', ' ', 'n' .. n, ' ', n + 1, ' ', n - 9007199254740991, ' ', typeof(n), ' ')
         local m = kvdb.json.decode('9007199254740995')
         kvdb.print(n < m, n <= m, n == m, n == kvdb.json.decode('9007199254740993'), string.format(' %s', n))",
     );
     expect(
         &outcome,
         &format!(
-            "{PLAIN}9007199254740993 9007199254740993 9007199254740993! n9007199254740993 9007199254740994 1 int64 truetruefalsetrue 9007199254740993
+            "{PLAIN}9007199254740993 9007199254740993 9007199254740993! n9007199254740993 9007199254740994 2 int64 truetruefalsetrue 9007199254740993
             incr = 9007199254740992
             set = 9007199254740993"
         ),

@@ -404,7 +404,7 @@ fn no_program_harms_heavy() {
         let mut world = field();
         let outcome = world.run(&source);
         judge(&outcome)?;
-        let after = world.run("kvdb.say(kvdb.get('k'), #kvdb.list(''), n, deep)");
+        let after = world.run("kvdb.say(kvdb.get('k'), #kvdb.list(''), n or nil, deep or nil)");
         prop_assert_eq!(golden(&after), "200\ncontent-type: text/plain\n> v3nilnil\\n\n");
         let again = field().run(&source);
         if let (Some(first), Some(second)) = (shown(&outcome), shown(&again)) {

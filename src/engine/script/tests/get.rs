@@ -12,7 +12,10 @@ fn get_returns_value_and_info() {
         world.prints("kvdb.set('n', 1) local _, i = kvdb.get('n') kvdb.print(i.version)"),
         "42"
     );
-    assert_eq!(world.prints("kvdb.print(kvdb.get(''))"), "nilnila key has at least one byte");
+    assert_eq!(
+        world.prints("local v, i, e = kvdb.get('') kvdb.print(v, i, e)"),
+        "nilnila key has at least one byte"
+    );
     assert_eq!(
         world.prints("kvdb.print(select(3, kvdb.get(('k'):rep(1025))))"),
         "a key is limited to 1024 bytes"
@@ -33,7 +36,7 @@ fn get_has_the_same_results_for_small_and_large_values() {
                 local got, info = ...
                 kvdb.print(select('#', ...), got == value, info.version, info.ttl, info.type, getmetatable(info), ' ')
              end
-             check(kvdb.get('k', 'more', 'arguments'))
+             check(kvdb.get('k', nil, nil))
              coroutine.wrap(function() check(kvdb.get('k')) end)()
              check(select(2, pcall(kvdb.get, 'k')))"
         );

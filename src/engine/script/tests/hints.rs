@@ -13,7 +13,10 @@ fn what_does_not_exist_is_named_with_what_there_is() {
         ("kvdb.json.parse('1')", "`kvdb.json.parse` is nil, `kvdb.json` has "),
         ("redis.call('get', 'a')", "`redis` is nil, `kvdb` has abort, "),
         ("kvdb.get(KEYS[1])", "`KEYS` is nil, use `kvdb.var.NAME`"),
-        ("kvdb.say(#ARGV)", "`ARGV` is nil, use `kvdb.var.NAME`"),
+        (
+            "kvdb.say(#ARGV)",
+            "`ARGV` is not defined, because the arguments of a call are in `kvdb.var`",
+        ),
         ("ngx.say('x')", "`ngx` is nil, use `kvdb.say`"),
         ("local t = {} t.a = cjson.encode(t)", "`cjson` is nil, use `kvdb.json.encode`"),
         (
@@ -21,7 +24,7 @@ fn what_does_not_exist_is_named_with_what_there_is() {
             "`loadstring` is nil; scripts cannot compile code, so upload it as a script and use `require`",
         ),
         ("os.getenv 'HOME'", "`os.getenv` is nil, `os` has clock, date, "),
-        ("if (helper(1)) then end", "attempt to call a nil value: `helper` is nil"),
+        ("if (helper(1)) then end", "`helper` is not defined"),
         ("local user = kvdb.json.decode('x') kvdb.say(user.name)", "`user` is nil"),
         ("kvdb.status(404)", "attempt to call a number value: write `kvdb.status = value`"),
         ("kvdb.header('a', 'b')", "write `kvdb.header[name] = value`"),

@@ -137,7 +137,7 @@ fn a_body_is_json_by_its_type_or_by_its_start() {
         ("application/x-www-form-urlencoded", " {\"a\": \"x\"}", "x"),
         ("application/json", "", "nil"),
         ("text/plain", "a", "nil"),
-        ("application/octet-stream", "{\"a\": \"x\"}", "nil"),
+        ("application/octet-stream", "{\"a\": \"x\"}", "`a` is not read from a body of this type"),
         ("application/json", "{\"a\": 7}", "`a` must be a string, in UTF-8"),
         ("application/json", "[]", "the body must be a JSON object"),
         ("application/json", "{\"a\"", "the body is not JSON"),
@@ -284,22 +284,22 @@ fn items_and_fields_are_checked_and_converted_like_parameters() {
 }
 
 #[test]
-fn input_that_is_not_read_is_logged() {
+fn input_that_would_not_be_read_is_rejected() {
     const FORM: &str = "application/x-www-form-urlencoded";
-    let world = &mut world().strict();
-    for (media, body, flag, more, value, logged) in [
-        (FORM, "v", "", "", "false", "a bare `v`"),
-        (FORM, "x=1&v", "", "", "false", "a bare `v`"),
-        (FORM, "v=&vv[]=1", "", "", "false", ""),
-        (FORM, "v[]=true", "", "", "false", "`v[…]`"),
-        (FORM, "v[0]=true", "", "", "false", "`v[…]`"),
-        (FORM, r#"[{"v":true,"a":"b=c"}]"#, "", "", "false", FORM),
-        (FORM, "\u{feff}{\"v\":true}", "", "", "true", ""),
-        ("text/plain", "v=true", "", "", "false", "`text/plain`"),
-        ("text/json", "{\"v\":true}", "", "", "false", "`text/json`"),
-        ("text/csv", "a,b", "", "local _ = kvdb.req.body", "false", ""),
-        ("", "", "v", "", "false", "a bare `v`"),
-        ("", "{\"v\":\"secret\"}", "", "", "`v` must be true or false\n", "has rejected a call: v"),
+    let world = &mut world();
+    for (media, body, flag, more, start) in [
+        (FORM, "v", "", "", "`v` has no value"),
+        (FORM, "x=1&v", "", "", "`v` has no value"),
+        (FORM, "v=&vv[]=1", "", "", "false"),
+        (FORM, "v[]=true", "", "", "`v` "),
+        (FORM, "v[0]=true", "", "", "`v` "),
+        (FORM, r#"[{"v":true,"a":"b=c"}]"#, "", "", "`v` is not read"),
+        (FORM, "\u{feff}{\"v\":true}", "", "", "true"),
+        ("text/plain", "v=true", "", "", "`v` is not read"),
+        ("text/json", "{\"v\":true}", "", "", "`v` is not read"),
+        ("text/csv", "a,b", "", "local _ = kvdb.req.body", "false"),
+        ("", "", "v", "", "`v` has no value"),
+        ("", "{\"v\":\"secret\"}", "", "", "`v` must be true or false\n"),
     ] {
         let headers = [("content-type".into(), media.into())].into();
         let pairs = body
@@ -316,12 +316,10 @@ fn input_that_is_not_read_is_logged() {
         let outcome = world.run(&format!(
             "kvdb.print(tostring(kvdb.input({{v = {{'boolean', default = false}}}}).v)) {more}"
         ));
-        let log = outcome.log.concat();
-        assert_eq!(outcome.result.unwrap().body, value);
-        assert!(
-            log.contains(logged) && log.is_empty() == logged.is_empty() && !log.contains("secret"),
-            "{body}: {log}"
-        );
+        let answer = outcome.result.unwrap();
+        assert!(answer.body.starts_with(start.as_bytes()), "{body}: {answer:?}");
+        assert_eq!(answer.status, if start.starts_with('`') { 400 } else { 200 }, "{body}");
+        assert!(!outcome.log.concat().contains("secret"));
     }
 }
 

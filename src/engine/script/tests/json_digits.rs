@@ -32,7 +32,7 @@ fn an_assigned_number_is_stored_and_its_neighbour_keeps_its_digits() {
 }
 
 #[test]
-fn an_assigned_id_is_the_new_one_or_an_error() {
+fn an_assigned_id_that_may_have_lost_digits_is_an_error() {
     let (old, new) = (r#"{"id":18446744073709551557}"#, r#"{"id":18446744073709551001}"#);
     let source = |code: &str| {
         format!(
@@ -40,34 +40,19 @@ fn an_assigned_id_is_the_new_one_or_an_error() {
         )
     };
     let mut world = world().with("old", old).with("new", new);
-    for (code, lenient) in [
-        ("r.id = new.id", Some(new)),
-        ("for name, value in new do r[name] = value end", Some(new)),
-        ("r.id = r.id", Some(old)),
-        ("r.id = tonumber('18446744073709551001')", Some(new)),
-        ("r.id = kvdb.json.decode('18446744073709551001')", Some(new)),
-        (
-            "for _, own in {new, r} do for name, value in own do own[name] = value end end",
-            Some(old),
-        ),
-        ("local id = new.id if r.id then r.id = id end", None),
-        ("if r.id then r.id = tonumber('18446744073709551001') end", None),
-        ("if next(r) then r.id = kvdb.json.decode('18446744073709551001') end", None),
-        ("if r.id then r.id = new.id end", None),
+    for code in [
+        "r.id = new.id",
+        "for name, value in new do r[name] = value end",
+        "r.id = tonumber('18446744073709551001')",
+        "r.id = kvdb.json.decode('18446744073709551001')",
+        "local id = new.id if r.id then r.id = id end",
+        "if r.id then r.id = tonumber('18446744073709551001') end",
+        "if next(r) then r.id = kvdb.json.decode('18446744073709551001') end",
+        "if r.id then r.id = new.id end",
     ] {
-        assert!(
-            world.fails(&source(&format!("kvdb.strict() {code}"))).contains("digits"),
-            "{code}"
-        );
-        let outcome = world.run(&source(code));
-        assert_eq!(
-            outcome.result.ok().map(|answer| answer.body),
-            lenient.map(Bytes::from),
-            "{code}"
-        );
-        assert_eq!(outcome.log.is_empty(), lenient.is_none(), "{code}");
+        assert!(world.fails(&source(code)).contains("digits"), "{code}");
     }
-    assert_ne!(world.prints(&source("r.id = 18446744073709551001")), old);
+    assert_eq!(world.prints(&source("r = new")), new);
 }
 
 /// Each use must give the same result as with the short spelling of the same float.

@@ -89,11 +89,6 @@ const MODULES: &[(&str, &str, &str)] = &[
     ),
     ("logs", "print('loaded') return {show = function() end}", "script `logs` line 1 has an input"),
     (
-        "warns",
-        "local x = misspelt return {show = function() end}",
-        "script `warns` line 1 has an input",
-    ),
-    (
         "strict",
         "kvdb.strict() return {show = function() return misspelt end}",
         "script `strict` line 1 has an input",

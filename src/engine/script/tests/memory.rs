@@ -117,7 +117,7 @@ fn fuzz_a_script_meets_the_limit_or_is_unaffected_by_it_heavy() {
                 }
             }
             if bytes > 128 << 10 {
-                prop_assert_eq!(world.prints("kvdb.print(kvdb.get('k'), kept)"), "vnil");
+                prop_assert_eq!(world.prints("kvdb.print(kvdb.get('k'), kept or nil)"), "vnil");
             }
         }
         Ok(())

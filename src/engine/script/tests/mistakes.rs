@@ -1,11 +1,11 @@
 //! The findings of `kvdb check` and of an upload that need no running script.
 
-use crate::script::{likely_hazards, likely_mistakes};
+use crate::script::{check_source, likely_mistakes, source_errors};
 
 fn findings(source: &str) -> Vec<String> {
     likely_mistakes(source, &[])
         .into_iter()
-        .chain(likely_hazards(source))
+        .chain(source_errors(source))
         .map(|found| format!("{}: {}", source.get(found.span).unwrap(), found.message))
         .collect()
 }
@@ -23,27 +23,15 @@ const MISTAKES: &[(&str, &str)] = &[
     ),
     ("print(`{strng.len('a')}`)", "strng: `strng` is not defined: did you mean `string`?"),
     ("redis.call('get', 'k')", "redis: `redis` is not defined: use `kvdb`"),
-    (
-        "local total = 0 totl = total + 1.5",
-        "totl: the global `totl` is never read: did you mean `total`?",
-    ),
-    ("LIMITS = {\ntrue,\n}", "LIMITS: the global `LIMITS` is never read"),
     ("table.insert({}, kvdb.get('n'))", "kvdb.get('n'): `kvdb.get` also"),
     ("print(tonumber(kvdb.get('n')))", "kvdb.get('n'): `kvdb.get` also"),
-    ("kvdb.respond(200, {kvdb.get('a'), kvdb.get('b'),})", "kvdb.get('b'): `kvdb.get` also"),
-    ("kvdb.json.set('o', {qty = 1, id = kvdb.incr('ids')})", "kvdb.incr('ids'): the first result"),
     ("local o = kvdb.var.org kvdb.index('i'):list({o})", "o: if the request lacks"),
-    ("local function num(text, default) end num(kvdb.get('n'))", "kvdb.get('n'): `kvdb.get` also"),
     (
         "local tasks = {} kvdb.respond(200, {items = task})",
         "task: `task` is not defined: did you mean `tasks`?",
     ),
     ("local args = {} print({a = arg})", "arg: `arg` is not defined"),
-    ("local function add(a, b, c) end add(1, kvdb.get('n'))", "kvdb.get('n'): `kvdb.get` also"),
-    ("foo = 3", "foo: the global `foo` is never read"), // stipsan/ioredis-mock#1047
-    ("local id = kvdb.incr('ids')", "kvdb.incr('ids'): the first result"),
     ("if kvdb.incr('n') > 5 then end", "kvdb.incr('n'): the first result"),
-    ("kvdb.say(kvdb.incr('n'))", "kvdb.incr('n'): the first result"),
     ("kvdb.index('i'):list({kvdb.var.org})", "kvdb.var.org: if the request lacks"),
     ("kvdb.index('i'):count{1, kvdb.req.json.org}", "kvdb.req.json.org: if the request lacks"),
     (
@@ -52,7 +40,6 @@ const MISTAKES: &[(&str, &str)] = &[
     ),
     ("kvdb.access_token{prefix = kvdb.var.folder}", "kvdb.var.folder: if the"),
     ("kvdb.set('p', 'x', {if_version = tonumber(kvdb.var.v)})", "tonumber(kvdb.var.v): if the"),
-    ("local t = tonumber(kvdb.var.t) kvdb.json.set('p', {}, {ttl = t})", "t: if the"),
     ("local function of(a, team) return a:list({team}) end of(1, kvdb.var.team)", "team: if the"),
     ("kvdb.set(`cart-{kvdb.var.user}`, 1)", "kvdb.var.user: if the"),
     ("local key = `cart:{kvdb.var.user}`", "kvdb.var.user: if the"),
@@ -62,34 +49,19 @@ const MISTAKES: &[(&str, &str)] = &[
     ),
     ("kvdb.key('p', assert(kvdb.var.u, 'no'))", "assert(kvdb.var.u, 'no'): this call has a second"),
     ("kvdb.key('t', ('a b'):gsub(' ', '-'))", "gsub(' ', '-'): this call has a second"),
-    (
-        "local err = kvdb.set('e', 1, {if_absent = true})",
-        "kvdb.set('e', 1, {if_absent = true}): in a strict",
-    ),
-    (
-        "local err = kvdb.delete('e', {if_version = 1})",
-        "kvdb.delete('e', {if_version = 1}): in a strict",
-    ),
-    ("print(kvdb.duplicate(kvdb.set('e', 1)))", "kvdb.set('e', 1): in a strict"),
-    (
-        "if kvdb.set('l', 1, {if_absent = true}) then end",
-        "kvdb.set('l', 1, {if_absent = true}): a write returns",
-    ),
-    ("if not kvdb.delete('c') then end", "kvdb.delete('c'): a write returns"),
-    ("local ok, err = kvdb.set('k', 1)", "kvdb.set('k', 1): a write returns"),
-    ("local ok = kvdb.set('k', 1)", "kvdb.set('k', 1): a write returns"),
-    ("assert(kvdb.set('k', 1))", "kvdb.set('k', 1): a write returns"),
-    ("if kvdb.json.set('k', 1) then end", "kvdb.json.set('k', 1): a write returns"),
-    (
-        "local o = {if_absent = true} local err = kvdb.set('k', 1, o)",
-        "kvdb.set('k', 1, o): in a strict",
-    ),
+    ("local ok = kvdb.set('k', 1)", "kvdb.set('k', 1): the first result of a write"),
     ("local u = kvdb.get('u') or kvdb.abort(404) print(u.a)", "kvdb.get('u'): `kvdb.get` returns"),
     ("local u = assert(kvdb.get('u'), 'no') print(u.a)", "kvdb.get('u'): `kvdb.get` returns"),
     ("local u, _, err = kvdb.get('u') print(u['a'])", "kvdb.get('u'): `kvdb.get` returns"),
     ("print(kvdb.get('u').banned)", "kvdb.get('u'): `kvdb.get` returns"),
-    ("local v, err = kvdb.get('k')", "kvdb.get('k'): the second result"),
     ("local u = kvdb.get('u') if u.banned then end", "kvdb.get('u'): `kvdb.get` returns a string"),
+    ("local n = kvdb.incr('n') if n == 1 then end", "kvdb.incr('n'): the first result"),
+    ("local ok, err = kvdb.set('k', 1)", "kvdb.set('k', 1): the first result of a write"),
+    ("print(9007199254740993)", "9007199254740993: a plain number"),
+    ("print(-0x7FFF_FFFF_FFFF_FFFF)", "0x7FFF_FFFF_FFFF_FFFF: a plain number"),
+    ("kvdb.incr('n', nil, {ttl = 5})", "kvdb.incr('n', nil, {ttl = 5}): the amount"),
+    ("os.date('%F', kvdb.now())", "kvdb.now(): `os.date`"),
+    ("kvdb.hmac('k', 'v', 'md5')", "kvdb.hmac('k', 'v', 'md5'): the hash"),
 ];
 
 #[test]
@@ -106,6 +78,12 @@ fn each_mistake_is_found_once_at_its_place() {
 #[test]
 fn idioms_are_no_mistakes() {
     for source in [
+        "kvdb.say(`id:{kvdb.var.id}`) local function find(k) for c in kvdb.changes() do if c.key == k then return c end end end",
+        "local id = kvdb.var.id if not id:match('^%d+$') then return end kvdb.get(`u:{id}`)",
+        "local a, b = kvdb.var.a assert(tonumber(a)) assert(a and kvdb.var.b, 'no') kvdb.get(`u:{a}:{kvdb.var.b}`)",
+        "local function need(v) if not v then kvdb.abort(400) end end need(kvdb.var.id) kvdb.get(`u:{kvdb.var.id}`)",
+        "local res = kvdb.incr('n') kvdb.set('k', 1, {ttl = kvdb.var.ttl}) if DEBUG then print(LIMIT or 10) end",
+        "print(9007199254740992, 1e18, 6.02e23, 0.12345678901234567890, 12345678901234567890.5, '9007199254740993')",
         "local s, e, t = `a{1}` kvdb.incr('c') e, t.a.n = kvdb.incr('c')",
         "local function must(e, n) end local function num(text) end must(kvdb.incr('c')) num(kvdb.get('k'))",
         "local function add(a, b) end add(1, kvdb.get('n')) local io, load, _debug = io, load, debug and 1",
@@ -133,24 +111,36 @@ fn idioms_are_no_mistakes() {
 }
 
 #[test]
-fn only_the_filters_that_failed_a_strict_check_in_0_6_fail_it() {
-    for (source, is_error) in [
-        ("i:list({kvdb.var.org})", true),
-        ("i:list({kvdb.var['org']}, {limit = 1})", true),
-        ("i:list({kvdb.req.headers['x-org']})", true),
-        ("i:count{1, tonumber(kvdb.req.json.org),}", true),
-        ("i:rank('k', {kvdb.req.cookies.org})", true),
-        ("local o = kvdb.var.org i:list({o})", true),
-        ("kvdb.input({org = 'string'}) i:list({kvdb.var.org})", false),
-        ("kvdb.input({n = 'integer'}) i:list({kvdb.var.org})", true),
-        ("i:get({kvdb.var.org})", false),
-        ("i:list({tostring(kvdb.var.org)})", false),
-        ("local o = tonumber(kvdb.var.org) i:list({o})", false),
-        ("local function of(team) return i:list({team}) end of(kvdb.var.team)", false),
+fn an_upload_rejects_each_form_of_an_unchecked_filter() {
+    for source in [
+        "i:list({kvdb.var.org})",
+        "i:list({kvdb.var['org']}, {limit = 1})",
+        "i:list({kvdb.req.headers['x-org']})",
+        "i:count{1, tonumber(kvdb.req.json.org),}",
+        "i:rank('k', {kvdb.req.cookies.org})",
+        "local o = kvdb.var.org i:list({o})",
+        "kvdb.input({n = 'integer'}) i:list({kvdb.var.org})",
+        "i:get({kvdb.var.org})",
+        "i:list({tostring(kvdb.var.org)})",
+        "local o = tonumber(kvdb.var.org) i:list({o})",
+        "local function of(team) return i:list({team}) end of(kvdb.var.team)",
     ] {
         let source = format!("local i = kvdb.index('i') {source}");
-        let counts = (likely_mistakes(&source, &[]).len(), likely_hazards(&source).len());
-        assert_eq!(counts, if is_error { (1, 0) } else { (0, 1) }, "{source}");
+        assert!(
+            check_source("s", &source).is_err() && check_source("vendor/s", &source).is_ok(),
+            "{source}"
+        );
+        assert!(
+            check_source(
+                "s",
+                &format!(
+                    "kvdb.input({{org = 'string', team = 'string', ['x-org'] = 'string'}}) {source}"
+                )
+            )
+            .is_ok()
+                || !source.contains("var.org"),
+            "{source}"
+        );
     }
 }
 
@@ -178,8 +168,8 @@ fn a_key_without_its_final_colon_warns_in_each_place_that_takes_a_prefix() {
             let by_variable = format!("local prefix = {value} {}", place.replace('X', "prefix"));
             for source in [direct, by_variable] {
                 let source = format!("local user = kvdb.uuid() {source}");
-                assert_eq!(likely_hazards(&source).len(), warnings, "{source}");
-                assert!(likely_mistakes(&source, &[]).is_empty(), "{source}");
+                assert_eq!(likely_mistakes(&source, &[]).len(), warnings, "{source}");
+                assert!(source_errors(&source).is_empty(), "{source}");
             }
         }
     }
@@ -195,6 +185,6 @@ fn a_key_without_its_final_colon_warns_in_each_place_that_takes_a_prefix() {
         "kvdb.list('a:', {start = kvdb.key('a', 'b')})",
         "kvdb.respond(200, {prefix = kvdb.key('a', 'b')})",
     ] {
-        assert!(likely_hazards(source).is_empty(), "{source}");
+        assert_eq!(findings(source), [""; 0], "{source}");
     }
 }

@@ -4,6 +4,7 @@ mod apps;
 mod arguments;
 mod builtin;
 mod compiler;
+mod dates;
 mod examples;
 mod functions;
 mod fuzz;
@@ -28,7 +29,7 @@ mod recipes;
 mod sandbox;
 mod signatures;
 mod strict;
-mod strict_bucket;
+mod twins;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

@@ -59,7 +59,7 @@ fn a_module_has_its_own_globals_and_shares_kvdb() {
         .script("sets", "x = 1 _G.y = 2 string = nil kvdb.scope.prefix = 'a:' return {get = function() return x end}")
         .script("writes", "kvdb.set('a:1', kvdb.var.name) kvdb.status = 201 return kvdb.now()");
     let source = "x = 5 local sets = require('sets')
-        kvdb.print(x, y, sets.get(), type(string), kvdb.scope.prefix)";
+        kvdb.print(x, y or nil, sets.get(), type(string), kvdb.scope.prefix)";
     assert_eq!(world.prints(source), "5nil1tablea:");
     let outcome = world.run("assert(require('writes') == kvdb.now()) kvdb.print(kvdb.get('a:1'))");
     expect(&outcome, "201\ncontent-type: text/plain\n> ann\na:1 = ann");

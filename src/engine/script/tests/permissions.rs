@@ -212,7 +212,7 @@ fn the_scope_lists_permissions_for_scripts() {
 
 #[test]
 fn a_read_only_script_cannot_write() {
-    let mut world = signing().with("a", "1").script("m", "return kvdb.set('m', 'x')");
+    let mut world = signing().with("a", "1").script("m", "return tostring(kvdb.set('m', 'x'))");
     world.readonly = true;
     for call in [
         "kvdb.set('a', '2')",

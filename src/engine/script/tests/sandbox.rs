@@ -120,7 +120,7 @@ fn a_call_leaves_nothing_for_the_next_one() {
         .result
         .unwrap();
     let after = world.prints(
-        "kvdb.print(x, y, kvdb.var.z, kvdb.req.method, type(string), kvdb.header['x-a'],
+        "kvdb.print(x or nil, y or nil, kvdb.var.z, kvdb.req.method, type(string), kvdb.header['x-a'],
             kvdb.scope.prefix, kvdb.status, ('a'):rep(2))",
     );
     assert_eq!(after, "nilnilniltablenil200aa");

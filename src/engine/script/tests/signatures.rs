@@ -95,23 +95,19 @@ fn unsafe_options_and_unusable_keys_are_errors() {
 
 /// The second test case of RFC 2202 and of RFC 4231.
 #[test]
-fn hmac_takes_the_name_of_a_hash_and_ignores_other_values() {
+fn hmac_takes_the_name_of_a_hash() {
     for (hash, start) in [
         ("'SHA-1'", "effcdf6ae5eb2fa2"),
         ("'sha512'", "164b7a7bfcf819e2"),
-        ("3", "5bdcc146bf60754e"),
+        ("nil", "5bdcc146bf60754e"),
     ] {
         let mac = world().prints(&format!(
             "kvdb.print(kvdb.hmac('Jefe', 'what do ya want for nothing?', {hash}))"
         ));
         assert!(mac.starts_with(start), "{hash}: {mac}");
     }
-    let unknown = world()
-        .run("for _ = 1, 2 do assert(kvdb.hmac('k', 't', 'md5') == kvdb.hmac('k', 't')) end");
-    assert!(
-        unknown.result.is_ok() && matches!(&unknown.log[..], [line] if line.contains("has no md5")),
-        "{unknown:?}"
-    );
+    assert!(world().fails("kvdb.hmac('k', 't', 'md5')").contains("sha256"));
+    world().prints("assert(kvdb.hmac('k', ('t'):gsub('x', '')) == kvdb.hmac('k', 't'))");
 }
 
 /// The example of AWS's documentation of Signature Version 4.

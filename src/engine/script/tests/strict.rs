@@ -1,4 +1,4 @@
-//! Doubtful operations with and without `kvdb.strict()`, and the options and numbers that must not get lost.
+//! The meaning of `strict`, and the options and numbers that must not get lost.
 
 use kvdb_core::api::ErrorCode;
 
@@ -16,54 +16,50 @@ pub(super) fn indexed() -> World {
 }
 
 #[test]
-fn a_doubtful_operation_warns_and_in_strict_mode_fails_with_its_line() {
-    let mut world = indexed();
-    for (code, status, text) in [
-        (
-            "kvdb.scope.permissions = {'write'} kvdb.set('k', (kvdb.get('k') or 0) + 5)",
-            403,
-            "`kvdb.get`",
-        ),
-        ("kvdb.scope.permissions = {'write'} kvdb.list('')", 403, "`kvdb.list`"),
-        ("kvdb.get('')", 400, "`kvdb.get`"),
-        ("kvdb.get('k', {default = 1})", 500, "`default` is no option"),
-        ("kvdb.json.get('k', {default = 1})", 500, "`default` is no option"),
-        ("kvdb.incr('k', 1, {ex = 1})", 500, "`ex` is no option"),
-        ("kvdb.delete('k', {version = 1})", 500, "`version` is no option"),
-        ("kvdb.incr('k', 1, 60)", 500, "options are a table"),
-        ("kvdb.delete('k', 'other')", 500, "options are a table"),
-        ("kvdb.key('k', tonumber('9007199254740993'))", 500, "lost digits"),
-        ("index:count({}, {stop = 5})", 500, "another type"),
-        ("index:count({}, {start = 99, stop = '5'})", 500, "another type"),
-        ("index:list({}, {start = '5'})", 500, "another type"),
-        ("index:list({})", 500, "default limit of 100 "),
-        ("index:list(kvdb.req.json.list, {limit = 1})", 400, "matches all records"),
-        ("index:count(kvdb.req.json.object)", 400, "matches all records"),
-        ("index:list({}, {stop = 5})", 500, "another type"),
-        ("index:list({}, {start = 99, stop = '5'})", 500, "another type"),
-        ("kvdb.incr('k', -'9007199254740993')", 500, "lost digits"),
-        ("kvdb.set('k', kvdb.json.decode('9007199254740993') - 2 + 2)", 500, "lost digits"),
-        (
-            "kvdb.json.set('k', {copy = kvdb.json.decode('[18446744073709551557]')[1]})",
-            500,
-            "lost digits",
-        ),
-        ("index:get(tonumber('9007199254740993'))", 500, "lost digits"),
+fn strict_turns_off_the_two_leniencies_of_the_reference() {
+    for (code, status) in [
+        ("local _, _, err = kvdb.get('') kvdb.print(err)", 400),
+        ("local err = kvdb.incr('x:1') kvdb.print(err)", 400),
+        ("kvdb.set('k', 1, {if_absent = true})", 412),
+        ("kvdb.scope.prefix = 'a' kvdb.set('k', 1)", 403),
+        ("kvdb.say('no') kvdb.exit(409)", 500),
+        ("kvdb.say('no') kvdb.status = 409", 500),
     ] {
-        let source = format!("local index = kvdb.index('i') kvdb.set('before', 1)\n{code}");
-        let is_finding = |message: &str| message.contains("line 2") && message.contains(text);
-        let strict = world.run(&format!("kvdb.strict() {source}"));
-        let error = strict.result.expect_err(code);
-        assert!(is_finding(&error.to_string()) && strict.rows.is_empty(), "{code}: {error}");
-        assert_eq!(ErrorCode::of(&error).status(), status, "{code}");
-        let lenient = world.run(&source);
-        assert!(lenient.result.is_ok() && !lenient.rows.is_empty(), "{code}: {lenient:?}");
-        assert!(
-            matches!(&lenient.log[..], [line] if is_finding(line)),
-            "{code}: {:?}",
-            lenient.log
-        );
+        assert_eq!(indexed().run(code).result.unwrap().status, 200, "{code}");
+        for outcome in
+            [indexed().strict().run(code), indexed().run(&format!("kvdb.strict() {code}"))]
+        {
+            assert_eq!(ErrorCode::of(&outcome.result.expect_err(code)).status(), status, "{code}");
+        }
     }
+}
+
+#[test]
+fn an_error_status_after_output_keeps_the_response_but_no_write() {
+    for (code, is_kept) in [
+        ("kvdb.exit(409)", false),
+        ("kvdb.status = 500", false),
+        ("kvdb.status = 500 kvdb.exit()", false),
+        ("kvdb.commit() kvdb.exit(409)", true),
+        ("kvdb.status = 500 kvdb.exit(200)", false),
+        ("kvdb.exit(201)", true),
+    ] {
+        let outcome = world().run(&format!("kvdb.set('k', 1) kvdb.say('text') {code}"));
+        let answer = outcome.result.unwrap();
+        assert_eq!((answer.status, &answer.body[..]), (200, &b"text\n"[..]), "{code}");
+        assert_eq!((answer.is_completed(), !outcome.rows.is_empty()), (is_kept, is_kept), "{code}");
+    }
+}
+
+#[test]
+fn a_private_script_fails_for_a_rejected_write_although_it_looks() {
+    let mut world = indexed();
+    world.is_private = true;
+    assert!(world.fails("local err = kvdb.incr('x:1') kvdb.print(err)").contains("refused"));
+    assert!(matches!(
+        world.run("kvdb.scope.prefix = 'a' kvdb.set('k', 1)").result,
+        Err(Error::Forbidden(_))
+    ));
 }
 
 #[test]
@@ -103,13 +99,6 @@ fn correct_scripts_pass_in_strict_mode() {
 }
 
 #[test]
-fn a_returned_error_is_reported() {
-    let source = "kvdb.incr('stock', -1) return {err = 'no funds'}";
-    assert!(world().run(source).log[0].contains("a returned value is ignored"));
-    assert!(world().fails(&format!("kvdb.strict() {source}")).contains("kvdb.abort"));
-}
-
-#[test]
 fn incr_and_delete_honor_their_options() {
     let mut world = world().with("k", "1");
     let ttls =
@@ -140,7 +129,8 @@ fn an_untouched_number_keeps_its_digits() {
         stored.replace("true", "false")
     );
     assert_eq!(after("r[4].n = 3"), stored.replace("18446744073709551557", "3"));
-    assert!(!after("table.insert(r[5], 1, r[4].n)").contains("[18446744073709551558"));
+    let moved = "local r = kvdb.json.get('k') table.insert(r[5], 1, r[4].n) kvdb.json.set('k', r)";
+    assert!(world.fails(moved).contains("digits"));
 }
 
 #[test]

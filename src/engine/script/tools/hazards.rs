@@ -1,34 +1,38 @@
-//! Finds code that runs, but gives a wrong result without an error: unchecked parameters, and misread results.
-//!
-//! These findings are warnings even for a strict app, whose rules do not have them.
+//! Finds code that would give a wrong result which nothing can notice at run time: unchecked parameters, misread results, and
+//! rounded literals. An upload or a push with such code fails.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use super::lint::Finding;
-use super::mistakes::{is_error_name, is_exempt, is_ours, likely_mistakes};
+use super::finding::{Finding, is_exempt, is_ours};
 use super::parameters::{Inputs, LOOK_AHEAD};
-use super::prefixes::open_prefixes;
+use crate::script::modules::is_vendored;
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::number::EXACT_MAX;
+
 use super::validators::{early_exits, regular_expressions};
 use crate::script::luau::calls::{Call, callee, calls};
 use crate::script::luau::lexer::Token::{Sign, Text, Word};
 use crate::script::luau::lexer::{Located, line_finder, tokens};
 
 /// The options without which a call does more than it was meant to.
-const SAFEGUARDS: [&str; 5] = ["if_version", "initial_ttl", "permissions", "prefix", "ttl"];
+const SAFEGUARDS: [&str; 3] = ["if_version", "permissions", "prefix"];
 /// The methods of an index that take a filter.
 const QUERIES: [&str; 4] = ["count", "get", "list", "rank"];
+
+/// The functions whose text is no key, whatever it looks like.
+const TAKE_MESSAGES: [&str; 7] = ["abort", "assert", "error", "log", "print", "respond", "say"];
 
 const UNCHECKED: &str = "if the request lacks this parameter, it is nil, and this option, filter or part of a key is silently lost: declare it with `kvdb.input`";
 const SPILL: &str =
     "this call has a second result, which becomes a further part here: put the call in parentheses";
-const CONDITION: &str = "in a strict bucket, a write whose condition fails ends the call, so this result is never an error: read the key first, which is atomic in a script";
-const WRITE: &str = "a write returns only its error, so nil means success, and in a strict bucket it is always nil: do not test it for success";
-const INFO: &str = "the second result of `kvdb.get` is an `info` table, and its error is the third: write `local value, _, err = kvdb.get(key)`";
+const WRITE: &str = "the first result of a write is its error, so nil means success: call the result `err`, or drop it, and the error is raised";
+const INCR: &str = "the first result of `kvdb.incr` is its error, and the sum is the second: write `local _, sum = kvdb.incr(key)`";
+const LITERAL: &str = "a plain number cannot hold an integer beyond 2^53 exactly: write `kvdb.int64(\"…\")`, or `math.huge` for no limit";
 const FIELD: &str =
     "`kvdb.get` returns a string, whose fields are nil: read a record with `kvdb.json.get`";
 
 /// Checks a source. A line `--!nolint` turns the checks off.
-pub fn likely_hazards(source: &str) -> Vec<Finding> {
+pub fn source_errors(source: &str) -> Vec<Finding> {
     let tokens = if is_exempt(source) { Vec::new() } else { tokens(source) };
     let calls = calls(&tokens);
     let code = Code {
@@ -37,22 +41,33 @@ pub fn likely_hazards(source: &str) -> Vec<Finding> {
         calls: calls.iter().map(|call| (call.open, *call)).collect(),
     };
     let inputs = Inputs::of(&tokens);
-    let mistakes = calls.iter().filter_map(|call| inputs.optional_filter(&tokens, *call));
-    let mistakes: BTreeSet<_> = mistakes.map(|mistake| mistake.span.start).collect();
+    let filters = calls.iter().filter_map(|call| inputs.optional_filter(&tokens, *call));
     let unchecked = (0..tokens.len()).filter_map(|at| {
         let end = inputs.unchecked_end(&tokens, at).filter(|end| code.loses_nil(at, *end))?;
-        code.finding(at, end - 1, UNCHECKED).filter(|own| !mistakes.contains(&own.span.start))
+        code.finding(at, end - 1, UNCHECKED)
     });
     let mut findings: Vec<_> = calls
         .iter()
         .filter_map(|call| code.check_results(*call))
+        .chain(filters)
         .chain(unchecked)
-        .chain(open_prefixes(&tokens, &calls))
+        .chain((0..tokens.len()).filter_map(|at| code.check_literal(at)))
         .chain(early_exits(&tokens))
         .chain(regular_expressions(source, &tokens))
         .collect();
     findings.sort_by_key(|finding| finding.span.start);
+    findings.dedup_by_key(|finding| finding.span.start);
     findings
+}
+
+/// Fails with the first of those errors, unless the script is third-party code.
+pub fn check_source(name: &str, source: &str) -> Result<()> {
+    let errors = if is_vendored(name) { Vec::new() } else { source_errors(source) };
+    let Some(Finding { span, message }) = errors.first() else { return Ok(()) };
+    let line = line_finder(source)(span.start);
+    Err(Error::invalid(format!(
+        "script `{name}` line {line}: {message}. If the code is right, add a line `--!nolint`"
+    )))
 }
 
 struct Code<'c> {
@@ -139,7 +154,12 @@ impl Code<'_> {
                             Some("get" | "set" | "incr" | "delete" | "expire" | "list")
                         )
                 };
-                text.trim_end().ends_with(":{") || self.around(at).is_some_and(is_key)
+                let is_message = |(open, _)| {
+                    callee(self.tokens, open).is_some_and(|name| TAKE_MESSAGES.contains(&name))
+                };
+                let around = self.around(at);
+                (text.trim_end().ends_with(":{") && !around.is_some_and(is_message))
+                    || around.is_some_and(is_key)
             }
             _ => false,
         }
@@ -157,16 +177,11 @@ impl Code<'_> {
         };
         let names = assigned_names(before, after);
         let message = match (name, names.as_slice()) {
-            ("set" | "delete", _) if tests_for_success(before, &names, after) => WRITE,
-            ("set" | "delete" | "incr", [.., error])
-                if is_raw && *error != "_" && is_error_name(error) && self.has_condition(call) =>
-            {
-                CONDITION
+            _ if matches!(after, [(_, Sign("=" | "~")), _, (_, Word("nil")), ..]) => return None,
+            ("set" | "delete" | "incr", ["ok" | "success" | "done" | "acquired", ..]) if is_raw => {
+                WRITE
             }
-            ("set", _) if matches!(before, [.., (_, Word("duplicate")), (_, Sign("("))]) => {
-                CONDITION
-            }
-            ("get", [_, second]) if is_raw && *second != "_" && is_error_name(second) => INFO,
+            ("incr", _) if is_compared_with_number(&names, after) => INCR,
             ("get", _) if is_raw && has_field_read(before, after) => FIELD,
             _ => return None,
         };
@@ -188,26 +203,23 @@ impl Code<'_> {
         self.finding(call.open - 1, call.close, SPILL).filter(|_| is_last && !has_operator)
     }
 
-    /// Returns true if a call's options have a condition, also if a variable holds them.
-    fn has_condition(&self, call: Call) -> bool {
-        let is_in = |tokens: &[Located<'_>]| {
-            let options = tokens.iter().take(LOOK_AHEAD).map(|(_, token)| token);
-            options
-                .take_while(|token| **token != Sign("}"))
-                .any(|token| matches!(token, Word("if_absent" | "if_version")))
-        };
-        let earlier = call.open.saturating_sub(LOOK_AHEAD)..call.open;
-        match self.tokens.get(call.open..call.close).unwrap_or_default() {
-            [.., (_, Sign(",")), (_, Word(variable))] => {
-                earlier.rev().find_map(|at| match self.tokens.split_at(at).1 {
-                    [(_, Word(own)), (_, Sign("=")), rest @ ..] if own == variable => {
-                        Some(matches!(rest, [(_, Sign("{")), ..]) && is_in(rest))
-                    }
-                    _ => None,
-                }) == Some(true)
-            }
-            arguments => arguments.split(|(_, token)| *token == Sign("}")).take(8).any(is_in),
+    /// Finds an integer literal that the compiler rounds.
+    fn check_literal(&self, at: usize) -> Option<Finding> {
+        let (before, [(_, Word(word)), after @ ..]) = self.tokens.split_at(at) else { return None };
+        let is_float =
+            matches!(before, [.., (_, Sign("."))]) || matches!(after, [(_, Sign(".")), ..]);
+        if is_float || !word.starts_with(|c: char| c.is_ascii_digit()) {
+            return None;
         }
+        let text = word.replace('_', "").to_ascii_lowercase();
+        let (digits, radix) = match text.split_at_checked(2) {
+            Some(("0x", digits)) => (digits, 16),
+            Some(("0b", digits)) => (digits, 2),
+            _ => (&*text, 10),
+        };
+        let is_large = digits.chars().all(|c| c.is_digit(radix))
+            && u64::from_str_radix(digits, radix).ok().is_none_or(|int| int > EXACT_MAX);
+        self.finding(at, at, LITERAL).filter(|_| is_large)
     }
 }
 
@@ -230,16 +242,17 @@ fn assigned_names<'s>(before: &[Located<'s>], after: &[Located<'_>]) -> Vec<&'s 
     names
 }
 
-/// Returns true if a write's result is taken for its success.
-fn tests_for_success(before: &[Located<'_>], names: &[&str], after: &[Located<'_>]) -> bool {
-    match (before, after) {
-        ([.., (_, Word("assert")), (_, Sign("("))], [(_, Sign(")" | ",")), ..]) => true,
-        (
-            [.., (_, Word("if" | "elseif"))] | [.., (_, Word("if" | "elseif")), (_, Word("not"))],
-            [(_, Word("then" | "and" | "or")), ..],
-        ) => true,
-        (_, [(_, Sign("=" | "~")), ..]) => false,
-        _ => matches!(names, [_, _] | ["ok" | "success" | "done" | "acquired"]),
+/// Returns true if the first result of a call is compared with a number: at once, or at the next use of its variable.
+fn is_compared_with_number(names: &[&str], after: &[Located<'_>]) -> bool {
+    let next_use =
+        |name: &&str| after.iter().take(LOOK_AHEAD / 4).position(|(_, token)| *token == Word(name));
+    let rest = names.first().and_then(next_use).and_then(|at| after.get(at + 1..)).unwrap_or(after);
+    match rest {
+        [(_, Sign("=" | "~" | "<" | ">")), (_, Sign("=")), (_, Word(value)), ..]
+        | [(_, Sign("<" | ">")), (_, Word(value)), ..] => {
+            value.starts_with(|c: char| c.is_ascii_digit())
+        }
+        _ => false,
     }
 }
 
@@ -272,13 +285,4 @@ fn has_field_read(before: &[Located<'_>], after: &[Located<'_>]) -> bool {
         _ => None,
     });
     uses == Some(true)
-}
-
-/// Describes each likely mistake and hazard in a source with its line.
-pub fn describe_mistakes(source: &str) -> impl Iterator<Item = String> + use<> {
-    let line_of = line_finder(source);
-    likely_mistakes(source, &[])
-        .into_iter()
-        .chain(likely_hazards(source))
-        .map(move |found| format!("line {}: {}", line_of(found.span.start), found.message))
 }

@@ -2,12 +2,13 @@
 //! cannot work.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
+
 use std::rc::Rc;
 
 use kvdb_core::error::{Error, Result};
 use mlua::{Table, Value};
 
+use super::finding::Finding;
 use crate::script::functions::BUILTIN_MODULES;
 
 use crate::script::functions::relative_name;
@@ -46,15 +47,6 @@ pub(in crate::script) const COMPUTED: &[&str] = &[
 ];
 /// Minimum Jaro-Winkler similarity of a suggestion.
 const SIMILARITY_MIN: f64 = 0.8;
-
-/// A mistake in a source.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Finding {
-    /// Its place, in bytes.
-    pub span: Range<usize>,
-    /// The cause and the remedy.
-    pub message: String,
-}
 
 /// Checks sources against the functions that scripts really have.
 pub struct Linter {

@@ -1,29 +1,34 @@
-//! Finds likely mistakes that only reading a source shows: misspelled globals, and results that end up in the wrong place.
+//! Finds lines that can fail when they run, so that their author learns of them earlier. They stop no upload, because the
+//! source does not show whether they will.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::lint::{Finding, nearest};
-use super::parameters::Inputs;
+use super::finding::{Finding, is_exempt, is_ours};
+use super::lint::nearest;
+use super::parameters::LOOK_AHEAD;
+use super::prefixes::open_prefixes;
 use crate::script::hints;
 use crate::script::luau::allowed::global_names;
 use crate::script::luau::bytecode::{GlobalUse, global_uses};
-use crate::script::luau::calls::{Call, callee, calls, probed_names};
+use crate::script::luau::calls::{Call, callee, calls};
 use crate::script::luau::compile;
-use crate::script::luau::lexer::Token::{Sign, Word};
+use crate::script::luau::lexer::Token::{Sign, Text, Word};
 use crate::script::luau::lexer::{Located, line_finder, tokens};
+use crate::script::outline::optional_globals;
 
 /// Maximum globals of a source that are reported. Each costs a search for a similar name.
 const GLOBALS_MAX: usize = 50;
 /// Longer names get no suggestion, because comparing two takes quadratic time.
 const NAME_BYTES_MAX: usize = 64;
-/// The standard functions whose result changes with a further argument.
-const TAKE_MORE: [&str; 10] =
-    ["char", "date", "find", "gsub", "insert", "match", "max", "min", "split", "tonumber"];
-/// The standard functions that want a value and not an error.
-const TAKE_VALUES: [&str; 4] = ["assert", "format", "insert", "tostring"];
+/// The standard functions that fail on a table as a further argument.
+const TAKE_MORE: [&str; 8] = ["char", "find", "insert", "match", "max", "min", "split", "tonumber"];
 
-const GET: &str = "`kvdb.get` also returns an `info` table, which becomes a further argument or item here: write `(kvdb.get(key))`";
-const INCR: &str = "the first result of `kvdb.incr` is its error, and the sum is the second: write `local _, sum = kvdb.incr(key)`";
+const GET: &str = "`kvdb.get` also returns an `info` table, which becomes a further argument here: write `(kvdb.get(key))`";
+const NIL_AMOUNT: &str = "the amount of `kvdb.incr` cannot be nil: write 1";
+const HASH: &str = "the hash of `kvdb.hmac` is \"sha1\", \"sha256\" or \"sha512\"";
+const MILLISECONDS: &str =
+    "`os.date` takes seconds, and `kvdb.now()` returns milliseconds: write `os.time()`";
+const LATE_STATUS: &str = "an error status after output discards the call's writes: call `kvdb.commit()` to keep them, or `kvdb.abort(status, text)` to send the status";
 
 /// Checks a source. `provided` are further globals that it may read. A line `--!nolint` turns the checks off, as it does for Luau's
 /// own linter.
@@ -34,10 +39,9 @@ pub fn likely_mistakes(source: &str, provided: &[&str]) -> Vec<Finding> {
     let tokens = tokens(source);
     let mut findings =
         check_globals(source, &tokens, global_uses(&bytecode).unwrap_or_default(), provided);
-    let (names, inputs) = (Names::of(&tokens), Inputs::of(&tokens));
-    findings.extend(calls(&tokens).into_iter().filter_map(|call| {
-        check_call(&tokens, &names, call).or_else(|| inputs.optional_filter(&tokens, call))
-    }));
+    let calls = calls(&tokens);
+    findings.extend(calls.iter().filter_map(|call| check_call(&tokens, *call)));
+    findings.extend(open_prefixes(&tokens, &calls).into_iter().map(|open| open.finding));
     findings.sort_by_key(|finding| finding.span.start);
     findings
 }
@@ -49,8 +53,7 @@ fn check_globals(
     provided: &[&str],
 ) -> Vec<Finding> {
     let line_of = line_finder(source);
-    let (mut places, tested, mut known) =
-        (BTreeMap::new(), probed_names(tokens), BTreeSet::from(["_"]));
+    let (mut places, mut known) = (BTreeMap::new(), optional_globals(tokens));
     known.extend(provided);
     global_names().for_each(|name| _ = known.insert(name));
     for (position, (at, token)) in tokens.iter().enumerate() {
@@ -61,8 +64,7 @@ fn check_globals(
             _ => _ = places.entry((name, line_of(*at))).or_insert(*at),
         }
     }
-    let kinds: BTreeSet<_> = uses.iter().map(|own| (own.name, own.is_assignment)).collect();
-    let is_single = |name, is_assignment: bool| !kinds.contains(&(name, !is_assignment));
+    known.extend(uses.iter().filter(|own| own.is_assignment).map(|own| own.name));
     let names: BTreeSet<_> = places
         .keys()
         .map(|(name, _)| *name)
@@ -70,144 +72,78 @@ fn check_globals(
         .filter(|name| name.len() <= NAME_BYTES_MAX)
         .collect();
     uses.sort_by_key(|own| own.line);
-    let reported = uses.iter().filter(|own| {
-        let is_probe = hints::is_foreign(own.name) && tested.contains(own.name);
-        is_single(own.name, own.is_assignment) && !is_probe && known.insert(own.name)
-    });
-    let describe = |&GlobalUse { name, line, is_assignment }| {
+    let reported = uses.iter().filter(|own| known.insert(own.name));
+    let describe = |&GlobalUse { name, line, .. }| {
         let others =
             names.iter().copied().filter(|other| *other != name && name.len() <= NAME_BYTES_MAX);
         let meant = nearest(name, others)
             .filter(|meant| !hints::is_foreign(name) || meant.strip_suffix('s') == Some(name));
-        let message = match (is_assignment, meant) {
-            (false, Some(meant)) => format!("`{name}` is not defined: did you mean `{meant}`?"),
-            (false, None) => hints::undefined(name),
-            (true, Some(meant)) => {
-                format!("the global `{name}` is never read: did you mean `{meant}`?")
-            }
-            (true, None) => format!(
-                "the global `{name}` is never read, and other scripts cannot see it: return it, or remove it"
-            ),
+        let message = match meant {
+            Some(meant) => format!("`{name}` is not defined: did you mean `{meant}`?"),
+            None => hints::undefined(name),
         };
-        // An assignment may have the last line of its value.
         let (_, at) = places.range((name, 0)..=(name, line)).next_back()?;
         Some(Finding { span: *at..at + name.len(), message })
     };
     reported.take(GLOBALS_MAX).filter_map(describe).collect()
 }
 
-/// The uses of the names in a source, regardless of their scopes.
-#[derive(Default)]
-struct Names<'s> {
-    /// The functions that the source defines, with the number of their parameters.
-    functions: BTreeMap<&'s str, usize>,
-    /// The number of arguments after each opening bracket.
-    arguments: BTreeMap<usize, usize>,
-}
-
-impl<'s> Names<'s> {
-    fn of(tokens: &[Located<'s>]) -> Self {
-        let mut names = Names::default();
-        for Call { open, close, arguments, .. } in calls(tokens) {
-            names.arguments.insert(open, arguments);
-            if let [.., (_, Word("function")), (_, Word(name))] = tokens.split_at(open).0 {
-                let takes_all = matches!(tokens.split_at(close).0, [.., (_, Sign("."))]);
-                names.functions.insert(name, if takes_all { usize::MAX } else { arguments });
-            }
+fn check_call(tokens: &[Located<'_>], call: Call) -> Option<Finding> {
+    let (before, [(start, Word(library)), (_, Sign(".")), (_, Word(name))]) =
+        tokens.get(..call.open)?.split_last_chunk()?
+    else {
+        return None;
+    };
+    let (arguments, after) = (tokens.get(call.open..=call.close)?, tokens.get(call.close + 1..)?);
+    let is_last_argument =
+        matches!((before, after), ([.., (_, Sign("(" | ","))], [(_, Sign(")")), ..]));
+    let around = call.around.and_then(|open| callee(tokens, open));
+    let has_nil = || {
+        arguments
+            .windows(3)
+            .take(LOOK_AHEAD)
+            .any(|own| matches!(own, [(_, Sign(",")), (_, Word("nil")), (_, Sign(","))]))
+    };
+    let message = match (*library, *name, arguments) {
+        ("kvdb", "get", _)
+            if is_last_argument && around.is_some_and(|name| TAKE_MORE.contains(&name)) =>
+        {
+            GET
         }
-        names
-    }
-}
-
-/// Returns true if a bracket begins the arguments of a function below `kvdb`.
-pub(super) fn is_ours(tokens: &[Located<'_>], open: usize) -> bool {
-    matches!(
-        tokens.split_at(open).0,
-        [.., (_, Word("kvdb")), (_, Sign(".")), _]
-            | [.., (_, Word("kvdb")), (_, Sign(".")), _, (_, Sign(".")), _]
-    )
-}
-
-fn check_call(tokens: &[Located<'_>], names: &Names<'_>, call: Call) -> Option<Finding> {
-    let (after, end) = (tokens.get(call.close + 1..)?, tokens.get(call.close)?.0 + 1);
-    let (start, message) = match tokens.get(..call.open)? {
-        [before @ .., (start, Word("kvdb")), (_, Sign(".")), (_, Word(name))] => match *name {
-            "get" if spills_info(tokens, names, call, before, after) => (start, GET),
-            "incr" if is_taken_for_sum(tokens, call, before, after) => (start, INCR),
-            _ => return None,
-        },
+        ("kvdb", "now", _) if is_last_argument && around == Some("date") => MILLISECONDS,
+        ("kvdb", "incr", _) if has_nil() => NIL_AMOUNT,
+        ("kvdb", "hmac", [.., (_, Text("md5" | "sha224" | "sha384")), _])
+            if call.arguments == 3 =>
+        {
+            HASH
+        }
         _ => return None,
     };
-    Some(Finding { span: *start..end, message: message.to_owned() })
+    Some(Finding { span: *start..tokens.get(call.close)?.0 + 1, message: message.to_owned() })
 }
 
-/// Returns true if a call is the last item of a table, or the last argument of a function that does not expect two results.
-fn spills_info(
-    tokens: &[Located<'_>],
-    names: &Names<'_>,
-    call: Call,
-    before: &[Located<'_>],
-    after: &[Located<'_>],
-) -> bool {
-    let Some(around) =
-        call.around.filter(|_| matches!(before, [.., (_, Sign("(" | "{" | "," | ";"))]))
-    else {
-        return false;
+/// Finds an error status right after output. That is no mistake, but its author may expect the writes to stay.
+pub fn late_error_statuses(source: &str) -> Vec<Finding> {
+    let tokens = tokens(source);
+    let check = |call: Call| {
+        callee(&tokens, call.open)
+            .filter(|name| matches!(*name, "say" | "print") && is_ours(&tokens, call.open))?;
+        let [(start, Word("kvdb")), _, (_, Word("exit" | "status")), _, (at, Word(status)), ..] =
+            tokens.get(call.close + 1..)?
+        else {
+            return None;
+        };
+        let is_error = status.parse().is_ok_and(|status: u16| status >= 400);
+        is_error
+            .then(|| Finding { span: *start..at + status.len(), message: LATE_STATUS.to_owned() })
     };
-    let written = names.arguments.get(&around).copied().unwrap_or(usize::MAX);
-    let takes_more = |name| {
-        TAKE_MORE.contains(&name)
-            || names.functions.get(name).is_some_and(|parameters| *parameters > written)
-    };
-    match after {
-        [(_, Sign("}")), ..] | [(_, Sign("," | ";")), (_, Sign("}")), ..] => true,
-        [(_, Sign(")")), ..] => callee(tokens, around).is_some_and(takes_more),
-        _ => false,
-    }
+    calls(&tokens).into_iter().filter_map(check).collect()
 }
 
-/// Returns true if the first result of a call is an operand or an argument, or is the only one that gets a name.
-fn is_taken_for_sum(
-    tokens: &[Located<'_>],
-    call: Call,
-    before: &[Located<'_>],
-    after: &[Located<'_>],
-) -> bool {
-    let is_operator = |token: &Located<'_>| {
-        matches!(token.1, Sign("+" | "-" | "*" | "/" | "%" | ".." | "<" | ">"))
-    };
-    let is_in_table = matches!(call.around.and_then(|at| tokens.get(at)), Some((_, Sign("{"))));
-    let is_item = is_in_table && matches!(after, [(_, Sign("," | "}")), ..]);
-    let mut target = before.split_last().map_or(before, |(_, rest)| rest);
-    while let [rest @ .., (_, Sign("." | ":")), _] = target {
-        target = rest;
-    }
-    match before {
-        _ if matches!(after, [(_, Sign("`")), ..]) => true,
-        _ if before.last().into_iter().chain(after.first()).any(is_operator) => true,
-        [.., (_, Sign("="))] if matches!(target, [.., (_, Sign(",")), _]) && !is_item => false,
-        [.., (_, Word(name)), (_, Sign("="))] => !is_error_name(name),
-        [.., (_, Sign("(" | ","))] if matches!(after, [(_, Sign(")" | ",")), ..]) => {
-            call.around.is_some_and(|at| {
-                callee(tokens, at).is_some_and(|name| {
-                    TAKE_VALUES.contains(&name) || (is_ours(tokens, at) && name != "log")
-                })
-            })
-        }
-        _ => false,
-    }
-}
-
-/// Returns true for a name that suggests an error.
-pub(super) fn is_error_name(name: &str) -> bool {
-    matches!(name, "_" | "e" | "why" | "msg")
-        || ["err", "fail", "problem", "refus", "reject", "message"]
-            .iter()
-            .any(|word| name.to_lowercase().contains(word))
-}
-
-pub(super) fn is_exempt(source: &str) -> bool {
-    source
-        .lines()
-        .any(|line| line.trim_start_matches(kvdb_core::text::BYTE_ORDER_MARK).trim() == "--!nolint")
+/// Describes each likely mistake in a source with its line.
+pub fn describe_mistakes(source: &str) -> impl Iterator<Item = String> + use<> {
+    let line_of = line_finder(source);
+    likely_mistakes(source, &[])
+        .into_iter()
+        .map(move |found| format!("line {}: {}", line_of(found.span.start), found.message))
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::lint::Finding;
+use super::finding::Finding;
 use crate::script::luau::calls::Call;
 use crate::script::luau::lexer::Located;
 use crate::script::luau::lexer::Token::{Sign, Text, Word};
@@ -34,8 +34,10 @@ impl<'s> Inputs<'s> {
             {
                 inputs.copies.extend(request_path(rest).map(|field| (*name, field)));
             }
+            inputs.tested.extend(tested_in_passing(tokens.split_at(at).1));
             match tokens.split_at(at).1 {
-                [(_, Word("assert" | "type")), (_, Sign("(")), rest @ ..] => {
+                [(_, Word("assert")), (_, Sign("(")), (_, Word("tonumber")), _, rest @ ..]
+                | [(_, Word("assert" | "type" | "typeof")), (_, Sign("(")), rest @ ..] => {
                     inputs.tested.extend(path(rest).map(|(name, _)| name))
                 }
                 [(_, Word(name)), (_, Word("then" | "or" | "and") | Sign("~" | "..")), ..]
@@ -89,10 +91,14 @@ impl<'s> Inputs<'s> {
                 _ => {}
             }
         }
+        // A test of a variable or of a helper's parameter is one of the field that it holds.
+        let held = inputs.fields.iter().filter(|(name, _)| inputs.tested.contains(*name));
+        let held: Vec<_> = held.map(|(_, field)| *field).collect();
+        inputs.tested.extend(held);
         inputs
     }
 
-    /// Finds an untested parameter at the end of a query's filter. This fails a strict check, so it must find no further cases.
+    /// Finds an untested parameter at the end of a query's filter.
     pub(super) fn optional_filter(&self, tokens: &[Located<'s>], call: Call) -> Option<Finding> {
         let [.., (_, Sign(":")), (_, Word("list" | "count" | "rank"))] = tokens.get(..call.open)?
         else {
@@ -124,7 +130,19 @@ impl<'s> Inputs<'s> {
             }
             rest => field(rest)?,
         };
-        (!self.tested.contains(name)).then_some(at + length)
+        (!self.tested.contains(name) && !self.declared.contains(name)).then_some(at + length)
+    }
+}
+
+/// The name at the beginning of the tokens, if a method call would fail on its nil, or if it ends a condition such as `assert(a and b)`.
+fn tested_in_passing<'s>(tokens: &[Located<'s>]) -> Option<&'s str> {
+    match tokens {
+        [(_, Word(name)), (_, Sign(":")), (_, Word(_)), (_, Sign("(")), ..] => Some(name),
+        [(_, Word("and")), rest @ ..] => {
+            let (name, length) = path(rest)?;
+            matches!(rest.get(length), Some((_, Sign("," | ")")))).then_some(name)
+        }
+        _ => None,
     }
 }
 

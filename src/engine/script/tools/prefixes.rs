@@ -1,38 +1,83 @@
 //! Finds a result of `kvdb.key` that is used as a prefix without its final `:`. The prefix of `ann` then covers `anna` too.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
-use super::lint::Finding;
-use super::mistakes::is_ours;
+use super::finding::{Finding, is_ours};
 use super::parameters::LOOK_AHEAD;
 use crate::script::luau::calls::{Call, callee};
 use crate::script::luau::lexer::Located;
 use crate::script::luau::lexer::Token::{Sign, Text, Word};
 
-const OPEN_PREFIX: &str = "as a prefix, this key also covers those whose last part is longer, as `ann` covers `anna`: add \"\" as the last part. To search by the first letters, put the call in parentheses";
+pub(in crate::script) const OPEN_PREFIX: &str = "as a prefix, this key also covers those whose last part is longer, as `ann` covers `anna`: add \"\" as the last part. To search by the first letters, put the call in parentheses";
 
-/// Returns the calls of `kvdb.key` whose results are used in that way: at once, or through a variable.
-pub(super) fn open_prefixes(tokens: &[Located<'_>], calls: &[Call]) -> Vec<Finding> {
+/// Maximum calls of one helper that are followed, so that the work stays linear.
+const HELPER_CALLS_MAX: usize = 64;
+
+/// A call of `kvdb.key` whose result is used in that way: at once, or through a variable or a helper that returns it.
+pub(in crate::script) struct OpenPrefix<'s> {
+    pub(super) finding: Finding,
+    /// The offset of each use, and the name of the function that takes it, or `scope`.
+    pub(in crate::script) uses: Vec<(usize, &'s str)>,
+}
+
+pub(in crate::script) fn open_prefixes<'s>(
+    tokens: &[Located<'s>],
+    calls: &[Call],
+) -> Vec<OpenPrefix<'s>> {
     let closing_names = numbers_and_empty_texts(tokens);
     let issuing: Vec<_> =
         calls.iter().filter(|call| is_call_of(tokens, call.open, &["access_token"])).collect();
+    let mut by_name: HashMap<_, Vec<_>> = HashMap::new();
+    for (call, name) in calls.iter().filter_map(|call| Some((call, callee(tokens, call.open)?))) {
+        let is_field = matches!(tokens.split_at(call.open).0, [.., _, (_, Sign("." | ":")), _]);
+        let own = by_name.entry(name).or_default();
+        if own.len() < HELPER_CALLS_MAX && !is_ours(tokens, call.open) {
+            own.push((call.open - if is_field { 3 } else { 1 }, call.close));
+        }
+    }
     let finding = |call: &Call| {
         let start = call.open.checked_sub(3)?;
         let [(offset, Word("kvdb")), (_, Sign(".")), (_, Word("key")), ..] = tokens.get(start..)?
         else {
             return None;
         };
-        let is_prefix = is_prefix(tokens, &issuing, start, call.close)
-            || uses_of_variable(tokens, start, call.close)
-                .any(|at| is_prefix(tokens, &issuing, at, at));
-        (is_prefix && !may_be_closed(&closing_names, tokens.get(call.open..call.close)?)).then_some(
-            Finding {
-                span: *offset..tokens.get(call.close)?.0 + 1,
-                message: OPEN_PREFIX.to_owned(),
-            },
-        )
+        let helper =
+            returning_function(tokens, start, call.close).and_then(|name| by_name.get(name));
+        let values = helper.into_iter().flatten().copied().chain([(start, call.close)]);
+        let places = values.flat_map(|(first, last)| {
+            uses_of_variable(tokens, first, last).map(|at| (at, at)).chain([(first, last)])
+        });
+        let uses: Vec<_> = places
+            .filter_map(|(first, last)| use_as_prefix(tokens, &issuing, first, last))
+            .collect();
+        let finding = Finding {
+            span: *offset..tokens.get(call.close)?.0 + 1,
+            message: OPEN_PREFIX.to_owned(),
+        };
+        (!uses.is_empty() && !may_be_closed(&closing_names, tokens.get(call.open..call.close)?))
+            .then_some(OpenPrefix { finding, uses })
     };
     calls.iter().filter_map(finding).collect()
+}
+
+/// The name of the function whose last statement returns the value from `first` to `last`.
+fn returning_function<'s>(tokens: &[Located<'s>], first: usize, last: usize) -> Option<&'s str> {
+    let ([before @ .., (_, Word("return"))], Some((_, Word("end")))) =
+        (tokens.split_at(first).0, tokens.get(last + 1))
+    else {
+        return None;
+    };
+    let at = (before.len().saturating_sub(LOOK_AHEAD)..before.len())
+        .rfind(|at| matches!(before.get(*at), Some((_, Word("function")))))?;
+    match tokens.split_at(at) {
+        ([.., (_, Word(name)), (_, Sign("="))], [_, (_, Sign("(")), ..])
+        | (
+            _,
+            [_, (_, Word(name)), (_, Sign("(")), ..]
+            | [_, _, (_, Sign("." | ":")), (_, Word(name)), ..],
+        ) => Some(name),
+        _ => None,
+    }
 }
 
 /// Returns true if the arguments end with `""`, with a number, which has a fixed width, or with parts that the source does not show.
@@ -83,17 +128,27 @@ fn is_whole(after: &[Located<'_>]) -> bool {
     !matches!(after, [(_, Sign(".." | "." | ":" | "[") | Word("and" | "or")), ..])
 }
 
-/// Returns true if the value from `first` to `last` stands where a prefix is expected. `issuing` has the calls that issue a token.
-fn is_prefix(tokens: &[Located<'_>], issuing: &[&Call], first: usize, last: usize) -> bool {
-    let is_place = match tokens.split_at(first).0 {
-        [.., (_, Sign("("))] => is_call_of(tokens, first - 1, &["list", "watch"]),
-        [.., (_, Word("scope")), (_, Sign(".")), (_, Word("prefix")), (_, Sign("="))] => true,
-        [.., (_, Word("prefix")), (_, Sign("="))] => {
-            issuing.iter().any(|call| (call.open..call.close).contains(&first))
+/// Describes the use if the value from `first` to `last` stands where a prefix is expected. `issuing` has the calls that issue a token.
+fn use_as_prefix<'s>(
+    tokens: &[Located<'s>],
+    issuing: &[&Call],
+    first: usize,
+    last: usize,
+) -> Option<(usize, &'s str)> {
+    let of_call = |open: usize| Some((tokens.get(open)?.0, callee(tokens, open)?));
+    let found = match tokens.split_at(first).0 {
+        [.., (_, Sign("("))] if is_call_of(tokens, first - 1, &["list", "watch"]) => {
+            of_call(first - 1)
         }
-        _ => false,
+        [.., (_, Word("scope")), (_, Sign(".")), (offset, Word("prefix")), (_, Sign("="))] => {
+            Some((*offset, "scope"))
+        }
+        [.., (_, Word("prefix")), (_, Sign("="))] => {
+            of_call(issuing.iter().find(|call| (call.open..call.close).contains(&first))?.open)
+        }
+        _ => None,
     };
-    is_place && is_whole(tokens.get(last + 1..).unwrap_or_default())
+    found.filter(|_| is_whole(tokens.get(last + 1..).unwrap_or_default()))
 }
 
 /// The positions at which a local variable that was set to this value is named, until it is set again.

@@ -411,6 +411,9 @@ function methods.eq(_: Options, ...: any)
 		return
 	end
 	local about, got, wanted = if message then `{message}: ` else "", show(actual, ""), show(expected, "")
+	if got == wanted and typeof(actual) ~= typeof(expected) then
+		got, wanted = `the {typeof(actual)} {got}`, `the {typeof(expected)} {wanted}`
+	end
 	if #got <= SHORT and #wanted <= SHORT and not string.find(got .. wanted, "\n", 1, true) then
 		fail(`{about}expected {wanted}, got {got}`)
 	end

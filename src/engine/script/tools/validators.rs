@@ -1,6 +1,7 @@
 //! Finds checks that let wrong data through: triggers that skip changes, and patterns in another syntax than Lua's.
 
-use super::lint::Finding;
+use super::finding::Finding;
+use super::parameters::LOOK_AHEAD;
 use crate::script::luau::lexer::Located;
 use crate::script::luau::lexer::Token::{Sign, Text, Word};
 
@@ -49,7 +50,16 @@ pub(super) fn early_exits(tokens: &[Located<'_>]) -> Vec<Finding> {
                     .iter()
                     .take(6)
                     .take_while(|(_, own)| !matches!(own, Word("end" | "else" | "elseif")));
-                if !rest.any(is_rejection) {
+                // A function that returns what it has found is a search.
+                let is_search = word == "return"
+                    && matches!(after, [(_, Word(value)), ..] if !matches!(*value, "end" | "else" | "elseif"))
+                    && before
+                        .iter()
+                        .rev()
+                        .take(LOOK_AHEAD)
+                        .any(|(_, own)| *own == Word("function"))
+                    && blocks.contains(&false);
+                if !is_search && !rest.any(is_rejection) {
                     findings.push(Finding {
                         span: *start..start + word.len(),
                         message: EARLY_EXIT.to_owned(),

@@ -2,7 +2,6 @@
 
 use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::ListRange;
-use kvdb_core::kv::limits::LIST_LIMIT_DEFAULT;
 
 use super::cursor::Cursor;
 use crate::request::head::RequestHead;
@@ -17,8 +16,7 @@ pub(super) struct ListQuery {
     /// Number of keys to leave out at the beginning.
     pub(super) skip: usize,
     pub(super) limit: usize,
-    /// True if the client set the limit; else it is the default.
-    pub(super) has_limit: bool,
+
     pub(super) values: bool,
     pub(super) format: Format,
 }
@@ -32,7 +30,7 @@ impl ListQuery {
             end: query.get("end").filter(|end| !end.is_empty()).cloned(),
             reverse: query.flag("reverse"),
         };
-        let (skip, limit) = (query.count("skip", 0)?, query.count("limit", LIST_LIMIT_DEFAULT)?);
+        let (skip, limit) = (query.count("skip", 0)?, query.count("limit", usize::MAX)?);
         let cursor = query.get("cursor").map(|text| Cursor::parse(text)).transpose()?;
         if let Some(cursor) = &cursor {
             if skip > 0 {
@@ -42,7 +40,7 @@ impl ListQuery {
             }
             cursor.narrow(&mut range)?;
         }
-        let (has_limit, values) = (query.get("limit").is_some(), query.flag("values"));
-        Ok(ListQuery { range, cursor, skip, limit, has_limit, values, format: Format::of(head)? })
+        let values = query.flag("values");
+        Ok(ListQuery { range, cursor, skip, limit, values, format: Format::of(head)? })
     }
 }

@@ -226,15 +226,13 @@ impl Cluster {
         let (started, own_log, incoming) = (Arc::clone(&group), log.clone(), data.incoming());
         network.0.lock().off.remove(&id);
         runtime.spawn(async move {
-            let layer =
-                axum::middleware::from_fn_with_state(Arc::clone(&connector.identity), authenticate);
+            let hello = hello_route(&connector);
             let group =
-                RaftGroup::start(&timing, Arc::new(connector), own_log, state_machine, incoming)
-                    .await
-                    .unwrap();
+                RaftGroup::start(&timing, connector.into(), own_log, state_machine, incoming);
+            let group = group.await.unwrap();
             group.note_round_trip(round_trip);
-            let routes = group.routes().route(HELLO, axum::routing::post(async || ()).layer(layer));
-            network.0.lock().servers.insert(id, (tokio::runtime::Handle::current(), routes));
+            let server = (tokio::runtime::Handle::current(), group.routes().route(HELLO, hello));
+            network.0.lock().servers.insert(id, server);
             started.get_or_init(|| group);
         });
         machine.process = Some(Process {
@@ -401,4 +399,10 @@ impl Cluster {
             }
         }
     }
+}
+
+/// Responds with the node's version, without which no leader sends it entries.
+fn hello_route(connector: &Connector) -> axum::routing::MethodRouter {
+    let layer = axum::middleware::from_fn_with_state(Arc::clone(&connector.identity), authenticate);
+    axum::routing::post(async || ()).layer(layer)
 }

@@ -16,8 +16,20 @@ pub(crate) async fn run([mode, urls, name, key, gate, options]: [String; 6]) -> 
     std::panic::set_hook(Box::new(|_| {}));
     let mut signals = signal(SignalKind::terminate())?;
     let stop = signals.recv().map(|_| say("stopping"));
-    let bucket = Client::new(&urls).map_err(io::Error::other)?.bucket(&name).with_key(&key);
-    match perform(&mode, bucket, gate.into(), &serde_json::from_str(&options)?, stop).await {
+    let connect = || {
+        Client::new(&urls)
+            .map(|client| client.bucket(&name).with_key(&key))
+            .map_err(io::Error::other)
+    };
+    match perform(
+        &mode,
+        [connect()?, connect()?],
+        gate.into(),
+        &serde_json::from_str(&options)?,
+        stop,
+    )
+    .await
+    {
         Ok(()) => say("ended"),
         // The other clients have a code of their own for a wait that was stopped.
         Err(error) if error.code() == Some(ErrorCode::Conflict) => say("raised aborted"),
@@ -28,14 +40,14 @@ pub(crate) async fn run([mode, urls, name, key, gate, options]: [String; 6]) -> 
 
 async fn perform(
     mode: &str,
-    bucket: Bucket,
+    [bucket, other]: [Bucket; 2],
     gate: PathBuf,
     options: &Json,
     stop: impl Future<Output = ()>,
 ) -> Result<()> {
     let bucket = if options["unattended"] == true { bucket.unattended() } else { bucket };
     let (queue, ttl) = (bucket.queue("q"), options["ttl"].as_u64().unwrap_or(30));
-    let handler = |job| handle(bucket.clone(), gate.clone(), job);
+    let handler = |job| handle([bucket.clone(), other.clone()], gate.clone(), job);
     match mode {
         "jobs" => {
             let stop = stop.shared();
@@ -73,9 +85,35 @@ async fn lead(bucket: &Bucket, stop: impl Future<Output = ()>) -> Result<()> {
     }
 }
 
-async fn handle(bucket: Bucket, gate: PathBuf, job: Job) -> std::result::Result<(), JobError> {
+/// Calls the script `judge` in one of the ways to send a receipt.
+async fn judge([bucket, other]: [&Bucket; 2], job: &Job, way: &str, verdict: &str) -> Result<()> {
+    let args = [("verdict", verdict), ("receipt", &*job.receipt)];
+    match way {
+        "form" => bucket.run("judge", &args).await.map(drop),
+        "other" => other.run("judge", &args).await.map(drop),
+        "unrelated" => bucket.run("judge", &[("verdict", verdict)]).await.map(drop),
+        "settle" => bucket.queue("q").ack(&job.receipt).await.map(drop),
+        _ => {
+            let body = serde_json::json!({"receipt": job.receipt}).to_string();
+            bucket
+                .run_with_body("judge", &[("verdict", verdict)], "application/json", body)
+                .await
+                .map(drop)
+        }
+    }
+}
+
+async fn handle(
+    [bucket, other]: [Bucket; 2],
+    gate: PathBuf,
+    job: Job,
+) -> std::result::Result<(), JobError> {
     let words = String::from_utf8_lossy(&job.payload);
     say(&format!("run {words}"));
+    for call in words.strip_prefix("try ").unwrap_or_default().split_whitespace() {
+        let (way, verdict) = call.split_once(':').unwrap_or((call, ""));
+        drop(judge([&bucket, &other], &job, way, verdict).await);
+    }
     if words.contains("ack") {
         bucket.queue("q").ack(&job.receipt).await?;
     }

@@ -11,15 +11,20 @@ use mlua::{Function, Lua, LuaString, Table, Value};
 
 use crate::script::arguments::{self, string_or_none, wrong_type};
 use crate::script::call::{Handoff, HttpRequest};
+use crate::script::end_checks::is_refusal;
 use crate::script::functions::json;
+use crate::script::functions::list::has_longer_name;
 use crate::script::functions::response::{output_error, status};
 use crate::script::host::Host;
 use crate::script::luau::binding::function;
 use crate::script::luau::fallible::without_memory_limit;
 use crate::script::luau::raw::{Cursor, FIRST, with_stack};
 use crate::script::luau::stack::raise;
+use crate::script::outline::is_open_prefix;
 use crate::script::routes::{Path, Route};
+use crate::script::tools::prefixes::OPEN_PREFIX;
 use crate::script::value::{pushed, type_name};
+use kvdb_core::kv::ListRange;
 
 /// Maximum length of a route, in bytes.
 const ROUTE_BYTES_MAX: usize = 1024;
@@ -57,7 +62,7 @@ fn set_json(
     let text = match value {
         Value::Nil => None,
         value => Some(
-            json::to_response(host, lua, array_mt, value)?
+            json::to_text(host, lua, array_mt, value)?
                 .map_err(|why| raise(lua, &format!("the response is not JSON: {why}")))?,
         ),
     };
@@ -101,15 +106,16 @@ fn serve(host: &Host, lua: &Lua, array_mt: &Table, routes: &Value) -> mlua::Resu
         Ok(table)
     })?;
     let (value, second): (Value, Value) = handler.call(parameters)?;
-    // A record and its key are the results of `index:get`.
-    if !(second.is_nil() || value.is_table() && second.is_string()) {
-        host.advise(
+    // A record and its key are the results of `index:get`. Anything else after a table is meant as a status or as headers.
+    if is_refusal(&value, &second) || (value.is_table() && !second.is_nil() && !second.is_string())
+    {
+        return Err(raise(
             lua,
             &format!(
                 "the handler of {:?} returns a second value, which is dropped: call `kvdb.respond(status, value)`, or `kvdb.abort(409, text)` to refuse the request",
                 text.to_string_lossy()
             ),
-        )?;
+        ));
     }
     match value {
         Value::Nil => Ok(()),
@@ -214,6 +220,7 @@ fn reject(host: &Host, others: &[Route<'_>]) -> mlua::Result<()> {
 
 fn watch(host: &Host, lua: &Lua, prefix: Value) -> mlua::Result<()> {
     let prefix = arguments::string(lua, "watch", 1, &prefix)?;
+    let is_open = is_open_prefix(host, lua, "watch", &prefix)?;
     let session = &mut *host.session()?;
     if session.request.app.is_none()
         || !session.txn.is_readonly()
@@ -229,6 +236,18 @@ fn watch(host: &Host, lua: &Lua, prefix: Value) -> mlua::Result<()> {
     }
     for permission in [Permission::Enumerate, Permission::Read] {
         host.or_raise(lua, "watch", session.scope.check(permission, &prefix))?;
+    }
+    // The longer names sort before and after the further parts. The handler runs again while the stream lasts.
+    for start in [&b"\0"[..], b";"].into_iter().filter(|_| is_open) {
+        let range = ListRange {
+            prefix: prefix.clone(),
+            start: Some([&prefix, start].concat().into()),
+            ..ListRange::default()
+        };
+        let first = session.txn.list(&range, 1).map_err(|error| host.budget.fail(error))?;
+        if has_longer_name(&prefix, first.iter().map(|(key, _)| key)) {
+            return Err(raise(lua, OPEN_PREFIX));
+        }
     }
     session.answer.hand_off(Handoff::Watch(prefix));
     Err(host.budget.stop())

@@ -67,8 +67,8 @@ struct Sources {
     is_also_form: bool,
     /// True if the body only fills in absent parameters. It may be an uploaded file.
     is_fallback: bool,
-    /// The media type of a body that has no parameters which can be read.
-    unread: Option<String>,
+    /// True if the body looks like JSON, but is not read as that.
+    has_unread_json: bool,
     object: Option<Table>,
     /// The original texts of the object's long numbers.
     texts: Option<Table>,
@@ -116,13 +116,10 @@ impl Sources {
             Some(Ok(_)) => return Err(reject(host, "the body must be a JSON object".to_owned())),
             Some(Err(error)) => return Err(reject(host, format!("the body is not JSON: {error}"))),
         };
-        let is_read = body.is_empty()
-            || is_json
-            || is_form && body.contains(&b'=') && json_start(body) != Some(b'[')
-            || is_line
-            || media == "multipart/form-data";
+
         Ok(Sources {
-            unread: (!is_read).then_some(media),
+            has_unread_json: !is_json
+                && json_start(body) == Some(if is_default { b'[' } else { b'{' }),
             request: Some(request),
             is_form: is_form && !is_json,
             is_also_form: is_form && is_json,
@@ -166,48 +163,48 @@ impl Sources {
         Ok(values)
     }
 
-    /// Warns if the caller has probably sent a parameter that counts as absent.
-    fn warn_if_unread(
+    /// Describes a parameter that the caller has sent in a form in which it would count as absent.
+    fn unread_problem(
         &self,
         host: &Host,
-        lua: &Lua,
         name: &str,
+        rule: &Rule<'_>,
         texts: &[Given],
-    ) -> mlua::Result<()> {
-        let Some(request) = &self.request else { return Ok(()) };
+    ) -> mlua::Result<Option<String>> {
+        let Some(request) = &self.request else { return Ok(None) };
         let is_blank = matches!(texts, [Given::Text(text)] if text.is_empty());
         let mut pairs = request.body.trim_ascii().split(|byte| *byte == b'&').take(PARAMETERS_MAX);
-        if request.flags.iter().any(|flag| flag == name)
-            || is_blank && self.is_form && pairs.any(|pair| pair == name.as_bytes())
+        if rule.is_boolean()
+            && (request.flags.iter().any(|flag| flag == name)
+                || is_blank && self.is_form && pairs.any(|pair| pair == name.as_bytes()))
         {
-            let text = format!(
-                "`kvdb.input` takes a bare `{name}` as blank, and not as true: send `{name}=true`"
-            );
-            return host.hint(lua, &text);
+            return Ok(Some(format!("has no value: send `{name}=true`")));
         }
-        if !texts.is_empty() || !host.wants_advice() {
-            return Ok(());
+        if !texts.is_empty() {
+            return Ok(None);
         }
+        let session = host.session()?;
         let has_brackets =
             |own: &str| own.strip_prefix(name).is_some_and(|rest| rest.starts_with('['));
-        if host.session()?.vars.keys().take(PARAMETERS_MAX).any(|own| has_brackets(own)) {
-            let text = format!(
-                "`kvdb.input` does not read `{name}[…]`: repeat `{name}` itself, or send JSON"
-            );
-            return host.hint(lua, &text);
+        if session.vars.keys().take(PARAMETERS_MAX).any(|own| has_brackets(own)) {
+            return Ok(Some(format!(
+                "is not read from `{name}[…]`: repeat `{name}` itself, or send JSON"
+            )));
         }
-        let Some(media) = &self.unread else {
-            return Ok(());
+        let reads_body = || {
+            session
+                .modules
+                .sources()
+                .any(|own| ["req.body", "req.json"].iter().any(|read| own.1.contains(read)))
         };
-        if host
-            .session()?
-            .modules
-            .sources()
-            .any(|own| ["req.body", "req.json"].iter().any(|read| own.1.contains(read)))
-        {
-            return Ok(());
-        }
-        host.hint(lua, &format!("`kvdb.input` finds no parameters in a body of the type `{media:.100}`: send a JSON object as application/json, or a form"))
+        let is_named = |pair: &[u8]| {
+            pair.strip_prefix(name.as_bytes()).is_some_and(|rest| rest.starts_with(b"="))
+        };
+        let is_unread_form =
+            !self.is_form && !self.is_also_form && self.object.is_none() && pairs.any(is_named);
+        Ok(((self.has_unread_json || is_unread_form) && !reads_body()).then(|| {
+            "is not read from a body of this type: send an object as application/json, or a form".to_owned()
+        }))
     }
 
     /// The value that the object has for a name.
@@ -240,7 +237,7 @@ fn read(
     stack: &mut Stack<'_>,
 ) -> mlua::Result<OrMessage<()>> {
     let (result, mut cursor) = (stack.push_record(USUAL_PARAMETERS), Cursor::default());
-    let (mut problems, mut count) = (Vec::new(), 0);
+    let (mut problems, mut count, mut lists) = (Vec::new(), 0, Vec::new());
     while let Some((key, declared)) = stack.push_next(FIRST, &mut cursor) {
         count += 1;
         host.budget.charge(1)?;
@@ -263,11 +260,15 @@ fn read(
         let value = match &rule {
             Ok(rule) => {
                 let mut texts = sources.texts_of(host, name)?;
-                sources.warn_if_unread(host, lua, name, &texts)?;
-                rule.gather(name, &mut texts)?;
+                let unread = sources.unread_problem(host, name, rule, &texts)?;
+                lists.extend(rule.blanks(&texts).map(|blanks| (name.to_owned(), blanks)));
+                rule.gather(&mut texts)?;
                 let field =
                     sources.field(stack, key)?.filter(|_| texts.is_empty() || !sources.is_fallback);
-                rule.apply(texts.into_iter().chain(field))?
+                match unread.filter(|_| field.is_none()) {
+                    Some(problem) => Err(problem),
+                    None => rule.apply(texts.into_iter().chain(field))?,
+                }
             }
             Err(problem) => return Ok(Err(format!("`{name}` {problem}"))),
         };
@@ -277,6 +278,7 @@ fn read(
         stack.push(&value.unwrap_or_default())?;
         stack.pop_field(result);
     }
+    problems.extend(out_of_step(&lists));
     if !problems.is_empty() {
         problems.sort_unstable();
         return Err(reject(host, problems.join("\n")));
@@ -289,6 +291,21 @@ fn read(
     }
     stack.pop_metatable(result);
     Ok(Ok(()))
+}
+
+/// Finds a repeated field whose blanks would move its later items to other rows than those of a field with as many items.
+fn out_of_step(lists: &[(String, Vec<bool>)]) -> Option<String> {
+    let rows = |blanks: &[bool]| {
+        Vec::from_iter(
+            blanks.iter().enumerate().filter(|(_, is_blank)| !**is_blank).map(|(row, _)| row),
+        )
+    };
+    lists.iter().filter(|(_, blanks)| blanks.contains(&true)).find_map(|(name, blanks)| {
+        let own = rows(blanks);
+        let is_shifted = |other: &[bool]| other.len() == blanks.len() && rows(other).iter().zip(&own).any(|(a, b)| a != b);
+        let (other, _) = lists.iter().find(|(_, other)| is_shifted(other))?;
+        Some(format!("`{name}` has a blank item, which puts it out of step with `{other}`: fill it in, or send the rows as JSON"))
+    })
 }
 
 /// The first byte of a text that may be JSON.

@@ -213,11 +213,11 @@ impl<'r> Rule<'r> {
 
     /// Makes one list of the values of a repeated field, such as `<select multiple>`, unless they are JSON.
     #[inline]
-    pub(super) fn gather(&self, name: &str, values: &mut SmallVec<[Given; 1]>) -> mlua::Result<()> {
-        if self.kind == Type::List { self.gather_list(name, values) } else { Ok(()) }
+    pub(super) fn gather(&self, values: &mut SmallVec<[Given; 1]>) -> mlua::Result<()> {
+        if self.kind == Type::List { self.gather_list(values) } else { Ok(()) }
     }
 
-    fn gather_list(&self, name: &str, values: &mut SmallVec<[Given; 1]>) -> mlua::Result<()> {
+    fn gather_list(&self, values: &mut SmallVec<[Given; 1]>) -> mlua::Result<()> {
         let texts = values.iter().filter_map(|given| match given {
             Given::Text(text) if !text.is_empty() => Some(text),
             _ => None,
@@ -236,30 +236,20 @@ impl<'r> Rule<'r> {
                 self.host.budget.charge_bytes(text.len())?;
                 list.raw_push(lua_string(self.lua, text)?)?;
             }
-            self.warn_of_guess(name, values)?;
+
             *values = [Given::Value(Value::Table(list))].into();
         }
         Ok(())
     }
 
-    /// Warns if the list that a form's fields make may have another number of items than their sender meant.
-    #[cold]
-    fn warn_of_guess(&self, name: &str, values: &[Given]) -> mlua::Result<()> {
+    pub(super) fn is_boolean(&self) -> bool {
+        self.kind == Type::Boolean
+    }
+
+    /// For a list from a repeated field: which of its items are blank, and so dropped.
+    pub(super) fn blanks(&self, values: &[Given]) -> Option<Vec<bool>> {
         let is_blank = |given: &Given| matches!(given, Given::Text(text) if text.is_empty());
-        let text = match values {
-            [Given::Text(text)] if text.contains(&b',') => {
-                format!(
-                    "`kvdb.input` takes the one `{name}` with commas as one item: repeat `{name}` for each item, or send JSON"
-                )
-            }
-            _ if values.iter().any(is_blank) => {
-                format!(
-                    "`kvdb.input` drops the blank items of `{name}`, so the later ones move up: send rows as JSON"
-                )
-            }
-            _ => return Ok(()),
-        };
-        self.host.hint(self.lua, &text)
+        (self.kind == Type::List && values.len() > 1).then(|| values.iter().map(is_blank).collect())
     }
 
     fn set_option(&mut self, name: &[u8], value: Value) -> OrMessage<()> {

@@ -145,7 +145,7 @@ impl Call<'_> {
         }
         self.host.budget.charge(if spec.cron.is_some() { CRON_STEPS } else { 0 })?;
         if let Some(Err(doubt)) = spec.cron.as_deref().map(jobs::check_steps) {
-            self.host.warn_or_fail(self.lua, &doubt.to_string())?;
+            return Err(raise(self.lua, &doubt.to_string()));
         }
         // The ID and the idempotency key have a sequence each, so that withdrawing an ID makes no key the next one.
         let uuid = |variant| self.host.random.draw(self.lua, Purpose::Job, variant, random::uuid);
