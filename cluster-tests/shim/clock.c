@@ -1,7 +1,7 @@
 /* A wall clock that only a test can move, preloaded into a node: CLOCK_MONOTONIC plus the nanoseconds in two files.
  * KVDB_CLOCK_EPOCH is shared by all nodes and set by the first, so a step of the host's clock reaches none of them.
  * KVDB_CLOCK is the node's offset. It is mapped, so that a change is seen at once. A second number in that file is the
- * time of simulated suspensions, which CLOCK_BOOTTIME includes. Other clocks are not touched. */
+ * time of simulated suspensions, which this clock and CLOCK_BOOTTIME include. Other clocks are not touched. */
 #define _GNU_SOURCE
 #include <fcntl.h>
 #include <stdint.h>
@@ -38,7 +38,7 @@ __attribute__((constructor)) static void open_files(void) {
 
 int clock_gettime(clockid_t clock, struct timespec *now) {
     if ((clock != CLOCK_REALTIME && clock != CLOCK_BOOTTIME) || !offset) return syscall(SYS_clock_gettime, clock, now);
-    int64_t at = nanoseconds(CLOCK_MONOTONIC) + (clock == CLOCK_REALTIME ? *epoch + offset[0] : offset[1]);
+    int64_t at = nanoseconds(CLOCK_MONOTONIC) + offset[1] + (clock == CLOCK_REALTIME ? *epoch + offset[0] : 0);
     now->tv_sec = at / INT64_C(1000000000);
     now->tv_nsec = at % INT64_C(1000000000);
     return 0;

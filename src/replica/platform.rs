@@ -47,28 +47,6 @@ pub(crate) fn times_blocked() -> libc::c_long {
     0
 }
 
-/// The milliseconds for which the machine has been suspended since it booted.
-#[cfg(target_os = "linux")]
-#[expect(
-    unsafe_code,
-    reason = "rustix bypasses the C library, whose clocks the standard library reads"
-)]
-pub fn suspended_ms() -> i64 {
-    let read = |clock| {
-        let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-        // SAFETY: the call writes only the structure.
-        unsafe { libc::clock_gettime(clock, &raw mut time) };
-        time.tv_sec * 1000 + time.tv_nsec / 1_000_000
-    };
-    read(libc::CLOCK_BOOTTIME) - read(libc::CLOCK_MONOTONIC)
-}
-
-/// Other systems do not tell it.
-#[cfg(not(target_os = "linux"))]
-pub fn suspended_ms() -> i64 {
-    0
-}
-
 pub(crate) fn describe_process_metrics() {
     #[cfg(target_os = "linux")]
     metrics_process::Collector::default().describe();

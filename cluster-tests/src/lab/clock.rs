@@ -72,7 +72,7 @@ impl Offset {
         self.0.write_all_at(&nanos.to_le_bytes(), 0).map_err(|e| e.to_string())
     }
 
-    /// Sets the total time of the node's suspensions, by which its boot clock is ahead. The wall clock stays.
+    /// Sets the total time of the node's suspensions, by which its boot clock and its wall clock move ahead.
     pub fn set_suspended(&self, nanos: i64) -> Result<(), String> {
         self.0.write_all_at(&nanos.to_le_bytes(), 8).map_err(|e| e.to_string())
     }

@@ -5,31 +5,33 @@
 //! ahead would end everything in its bucket that was to live for less than that. So no wall clock is trusted
 //! alone.
 //!
-//! - **Time begins as the wall clock and is carried on by the monotonic one** ([`Clock`]). Small differences, as NTP
-//!   makes them, are followed at once; time stands still rather than goes back. A step of the wall clock is not
-//!   followed until [`Clock::follow`] is called.
+//! - **Time begins as the wall clock and is carried on by a monotonic one** ([`Clock`]), which also runs during a
+//!   suspension. Small differences, as NTP makes them, are followed at once; time stands still rather than goes back.
+//!   A step of the wall clock is not followed until [`Clock::follow`] is called.
 //! - **Every second each node compares its clock with the voters'** ([`Comparison`]; `node/clock.rs` asks them). A
 //!   node whose time is further than `--clock-skew-max-ms` from the median is *skewed*: as the leader it stamps
 //!   nothing, and hands leadership to a voter whose clock is good.
 //! - **A step is followed if a majority of the voters' wall clocks agrees with it**, or if there is no other voter.
-//!   So a clock that was set right counts as good again, all clocks may be set together, and a machine that was
-//!   suspended catches up. Only in this case does time go back. A step of more than a week must first last for an hour,
+//!   So a clock that was set right counts as good again, all clocks may be set together, and a virtual machine that
+//!   was paused catches up. Only in this case does time go back. A step of more than a week must first last for an hour,
 //!   unless it is evidently right (`node/clock_step.rs`).
 //! - If the clocks of no majority are known, a clock counts as good. A new leader first waits a moment for them.
 //!
 //! Clocks are compared as their distances from this process's monotonic clock: a distance stays the same until
 //! somebody sets the clock, however long ago it was measured.
 
+mod boot;
 mod comparison;
 mod random;
 #[cfg(test)]
 mod tests;
 
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
+pub use boot::BootInstant;
 pub use comparison::{Comparison, ComparisonResult, Skew, is_skewed};
 pub use random::{ClockAndRandom, random_bucket_name, random_bytes, random_name};
 
@@ -44,7 +46,7 @@ pub const DOUBT_MS: i64 = 3_600_000;
 pub trait ClockSource: Send + Sync + 'static {
     /// Milliseconds since 1970 by the wall clock, which may be set at any moment.
     fn wall_ms(&self) -> i64;
-    /// Milliseconds of a clock that nobody sets.
+    /// Milliseconds since the start of the process, suspensions included.
     fn monotonic_ms(&self) -> i64;
 }
 
@@ -56,11 +58,11 @@ pub fn wall_ms() -> u64 {
 
 /// The operating system's clocks.
 #[derive(Clone)]
-pub struct SystemClocks(Instant);
+pub struct SystemClocks(BootInstant);
 
 impl Default for SystemClocks {
     fn default() -> Self {
-        SystemClocks(Instant::now())
+        SystemClocks(BootInstant::now())
     }
 }
 

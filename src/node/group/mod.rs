@@ -63,6 +63,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use kvdb_core::clock::BootInstant;
 use kvdb_core::kv::SharedView;
 use kvdb_core::progress::Meter;
 use kvdb_engine::eval::Stats;
@@ -136,6 +137,8 @@ struct Inner {
     uncommitted: Mutex<Option<(u64, Instant)>>,
     /// The time since which this node has been waiting to apply a committed entry.
     behind_since: Mutex<Option<Instant>>,
+    /// The last moment at which the state had everything that was committed.
+    current_at: Mutex<Option<BootInstant>>,
 }
 
 impl Group {

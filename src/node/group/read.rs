@@ -21,6 +21,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
+use kvdb_core::clock::BootInstant;
 use kvdb_core::error::{Error, Missing, Result};
 use kvdb_core::kv::{
     BucketId, BucketName, DIRECTORY, Get, Key, Record, SharedView, Transaction, store, transaction,
@@ -169,7 +170,7 @@ impl Group {
         };
         self.0.raft.note_read();
         // The age comes first: an answer that arrives after the view says nothing about it.
-        let (age, view) = (self.0.raft.state_age(), self.0.state.view());
+        let (age, view) = (self.known_age(), self.0.state.view());
         let id = store::bucket_id(&*view, bucket)?.ok_or_else(missing)?;
         let mut txn = transaction::read_only(view, id, 0)?.ok_or_else(missing)?;
         // The caller chooses a stale read, and must not be able to set a script's clock back with it.
@@ -180,10 +181,22 @@ impl Group {
 
     /// Returns how long ago this node's state was last known to be up to date.
     pub fn state_age(&self) -> Duration {
-        self.0.raft.state_age().unwrap_or_else(|| {
+        self.known_age().unwrap_or_else(|| {
             let directory = store::meta(&self.0.state.latest(), DIRECTORY);
             self.age_by_clock(directory.ok().flatten().map_or(0, |meta| meta.now))
         })
+    }
+
+    /// The time since the last moment at which this node's state is known to have had everything that was committed. `None` if
+    /// there was none since the start.
+    ///
+    /// A message of the leader is no such moment: this node may lack entries that the leader has, and a leader
+    /// that was cut off and replaced still sends messages to those that it reaches.
+    fn known_age(&self) -> Option<Duration> {
+        if mutant::is(Mutant::AgeZero) || self.0.raft.has_everything() {
+            return Some(Duration::ZERO);
+        }
+        self.0.current_at.lock().map(BootInstant::elapsed)
     }
 
     /// The age of a state whose newest command is of this time. It is needed until this node has reached the leader for
@@ -196,14 +209,14 @@ impl Group {
 
     /// Keeps the age of this node's state known.
     pub(super) async fn check_age(&self) -> Next {
-        let asked = Instant::now();
+        let asked = BootInstant::now();
         if let Ok(ReadIndex { index, now }) = self.clone().read_index().await {
             let offset = now.wrapping_sub(self.now_ms()).cast_signed();
             self.0.leader_offset_ms.store(offset, Ordering::Relaxed);
             *self.0.behind_since.lock() = Some(Instant::now());
             // Without a time limit: a node that is behind would never know how far.
             if self.0.raft.applied_index().wait_for(|applied| *applied >= index).await.is_ok() {
-                self.0.raft.note_current(asked);
+                *self.0.current_at.lock() = Some(asked);
             }
             *self.0.behind_since.lock() = None;
         }

@@ -108,6 +108,7 @@ impl Group {
             removed: AtomicBool::new(false),
             uncommitted: Mutex::default(),
             behind_since: Mutex::default(),
+            current_at: Mutex::default(),
         })))
     }
 

@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use kvdb_core::api::WarningKind;
-use kvdb_core::clock::{Clock, Clocks, Comparison, DOUBT_MS, Skew, apart, is_skewed};
-use kvdb_core::kv::store;
+use kvdb_core::clock::{Clock, Clocks, Comparison, ComparisonResult, Skew, apart, is_skewed};
+use kvdb_core::kv::{SharedView, store};
 use kvdb_replica::peer::{MemberInfo, NodeId};
-use kvdb_replica::platform::suspended_ms;
 
 use super::Node;
 use super::clock_step::{LargeSteps, Readings};
@@ -30,23 +29,15 @@ impl Node {
     pub(super) fn clock(&self) -> &Clock {
         self.0.host.clock.clock()
     }
+}
 
-    /// Returns true if a bucket was last written between this node's time and that of its wall clock. The last hour before its time
-    /// does not count, because a clock that is ahead may have stamped those writes itself.
-    async fn step_passes_write(&self, own: Clocks) -> bool {
-        let bound_ms = self.0.clock_skew_max_ms;
-        let passed = match own.wall > own.time {
-            true => own.time.saturating_add(bound_ms)..own.wall.saturating_add(bound_ms),
-            false => own.wall.saturating_add(bound_ms)..own.time.saturating_sub(DOUBT_MS),
-        };
-        let view = self.group().state().view();
-        let scan = move || {
-            let mut times =
-                store::each_bucket(&*view).map_while(Result::ok).map(|(_, own)| own.now);
-            times.any(|time| passed.contains(&time.cast_signed()))
-        };
-        tokio::task::spawn_blocking(scan).await.unwrap_or(false)
-    }
+/// The time of the newest write in a state, if it has one.
+pub(super) async fn newest_write(view: SharedView) -> Option<i64> {
+    let scan = move || {
+        let times = store::each_bucket(&*view).map_while(Result::ok).map(|(_, own)| own.now);
+        times.filter(|time| *time > 0).max().map(u64::cast_signed)
+    };
+    tokio::task::spawn_blocking(scan).await.ok()?
 }
 
 /// The last answer of each voter, as distances from the monotonic clock, with its time.
@@ -99,8 +90,7 @@ impl Rounds {
             Comparison { own, votes, others: &known, voters: voters.len(), bound_ms }.result()
         };
         let mut now = compare();
-        // A skewed node only joins the time that the others have already.
-        let waits = self.must_wait(node, now.follow && !is_skewed(now.skew)).await;
+        let waits = self.must_wait(node, now).await;
         now.follow &= !waits;
         self.stepped |= waits;
         self.heed_step(node, now.follow);
@@ -118,13 +108,10 @@ impl Rounds {
     }
 
     /// Returns true if the node would follow a step, but doubts it. It then warns, and as the leader it records the doubt.
-    async fn must_wait(&mut self, node: &Node, would_follow: bool) -> bool {
-        // This comes first: a suspension between the two readings must not count as followed already.
-        let suspended_ms = suspended_ms();
+    async fn must_wait(&mut self, node: &Node, compared: ComparisonResult) -> bool {
         let (own, running_ms) = node.clock().read();
-        let readings = Readings { own, running_ms, suspended_ms };
-        let doubt = self.large_steps.doubt(readings, node.step_passes_write(own)).await;
-        let doubt = doubt.filter(|_| would_follow);
+        let readings = Readings { own, running_ms, newest_write: node.0.newest_write_at_start };
+        let doubt = self.large_steps.doubt(readings, compared);
         node.warn(WarningKind::ClockStep, doubt.as_ref().map(|doubt| doubt.warning(node.id())));
         let Some(doubt) = doubt else {
             self.withdraw_doubt(node).await;
@@ -155,7 +142,7 @@ impl Rounds {
         let by_ms = own.wall.saturating_sub(own.time);
         if follow {
             node.clock().follow();
-            self.large_steps.note_followed(suspended_ms());
+            self.large_steps.note_followed();
             tracing::warn!(by_ms, "the wall clock has stepped, and is followed");
         } else if own.stepped() && !self.stepped {
             tracing::warn!(

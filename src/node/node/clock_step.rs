@@ -3,13 +3,10 @@
 //! Following a wrong step forwards expires keys for good, but ignoring a right one stamps new keys with an old time. So a node
 //! follows at once if the step is evidently right, and otherwise doubts it for an hour.
 //!
-//! | the step | is right because |
-//! |---|---|
-//! | matches the time for which the machine was suspended | the boot clock has measured that time |
-//! | goes backwards in the first hour of the process, and past no older write | the clock was not set at the start |
-//! | goes past the time of a stored write, in that hour | the old time was earlier than something that had already happened |
+//! The rule is frozen. The tests have a table of all known events, and show that each one that it gets wrong looks exactly like
+//! another that it gets right. So a change that repairs one of them breaks its twin.
 
-use kvdb_core::clock::{Clocks, DOUBT_MS, TRUSTED_STEP_MS_MAX, apart};
+use kvdb_core::clock::{Clocks, ComparisonResult, DOUBT_MS, TRUSTED_STEP_MS_MAX, apart, is_skewed};
 
 /// The clocks of one round, in milliseconds.
 #[derive(Clone, Copy)]
@@ -17,8 +14,19 @@ pub(super) struct Readings {
     pub(super) own: Clocks,
     /// The monotonic clock, which began with the process.
     pub(super) running_ms: i64,
-    /// The total time of the machine's suspensions.
-    pub(super) suspended_ms: i64,
+    /// The time of the newest write from before this process.
+    pub(super) newest_write: Option<i64>,
+}
+
+impl Readings {
+    /// Returns true if the step looks like the correction of a clock that was wrong at the start.
+    fn is_correction(self) -> bool {
+        let Clocks { time: old, wall: new } = self.own;
+        let fits = |write: i64| {
+            new >= write && (new < old || write.saturating_sub(old) > TRUSTED_STEP_MS_MAX)
+        };
+        self.running_ms < DOUBT_MS && self.newest_write.map_or(new < old, fits)
+    }
 }
 
 /// A step that may be wrong.
@@ -34,37 +42,33 @@ pub(super) struct Doubt {
 /// The state between rounds.
 #[derive(Default)]
 pub(super) struct LargeSteps {
-    /// The total time of suspensions when the node's time last agreed with the wall clock.
-    suspended_ms: Option<i64>,
     doubt: Option<Doubt>,
     /// True from when the wall clock has returned from a recorded step until [`LargeSteps::take_correction`].
     is_corrected: bool,
 }
 
 impl LargeSteps {
-    /// Returns the step that must not be followed yet, if there is one. `passes_write` is asked at most once per step, whether
-    /// a write from before this process has a time between the old one and the new one.
-    pub(super) async fn doubt(
+    /// Returns the step that the comparison with the voters would follow, if it must not be followed yet.
+    pub(super) fn doubt(
         &mut self,
-        Readings { own, running_ms, suspended_ms }: Readings,
-        passes_write: impl Future<Output = bool>,
+        readings: Readings,
+        compared: ComparisonResult,
     ) -> Option<&mut Doubt> {
-        let before = self.suspended_ms.filter(|_| own.stepped()).unwrap_or(suspended_ms);
-        self.suspended_ms = Some(before);
+        let Readings { own, running_ms, .. } = readings;
         let step_ms = own.wall.saturating_sub(own.time);
-        if apart(step_ms, suspended_ms - before) <= TRUSTED_STEP_MS_MAX {
+        if step_ms.saturating_abs() <= TRUSTED_STEP_MS_MAX {
             self.is_corrected |= self.doubt.take().is_some_and(|doubt| doubt.is_recorded);
         } else if self.doubt.is_none_or(|doubt| apart(doubt.step_ms, step_ms) >= DOUBT_MS) {
-            let is_right = running_ms < DOUBT_MS && passes_write.await == (step_ms > 0);
-            self.doubt =
-                (!is_right).then_some(Doubt { step_ms, since_ms: running_ms, is_recorded: false });
+            let doubt = Doubt { step_ms, since_ms: running_ms, is_recorded: false };
+            self.doubt = (!readings.is_correction()).then_some(doubt);
         }
-        self.doubt.as_mut().filter(|doubt| running_ms - doubt.since_ms < DOUBT_MS)
+        // A skewed node only joins the time that the others have already.
+        let would_follow = compared.follow && !is_skewed(compared.skew);
+        self.doubt.as_mut().filter(|doubt| would_follow && running_ms - doubt.since_ms < DOUBT_MS)
     }
 
-    /// Notes that the node has followed its wall clock, so that earlier suspensions explain no further step.
-    pub(super) fn note_followed(&mut self, suspended_ms: i64) {
-        self.suspended_ms = Some(suspended_ms);
+    /// Notes that the node has followed its wall clock.
+    pub(super) fn note_followed(&mut self) {
         self.doubt = None;
     }
 
@@ -90,78 +94,4 @@ impl Doubt {
 }
 
 #[cfg(test)]
-mod tests {
-    use futures::FutureExt;
-
-    use super::*;
-
-    const DAY_MS: i64 = 86_400_000;
-
-    /// The minute since the start, the step and the total suspension in days, and true if the node must wait.
-    type Round = (i64, i64, i64, bool);
-
-    fn check(what: &str, passes_write: bool, rounds: &[Round]) {
-        let mut steps = LargeSteps::default();
-        for &(minute, days, suspended_days, waits) in rounds {
-            let readings = Readings {
-                own: Clocks { time: 0, wall: days * DAY_MS },
-                running_ms: minute * 60_000,
-                suspended_ms: suspended_days * DAY_MS,
-            };
-            let doubt = steps.doubt(readings, async { passes_write }).now_or_never().unwrap();
-            assert_eq!(doubt.is_some(), waits, "{what}, minute {minute}");
-        }
-    }
-
-    #[test]
-    fn only_a_step_of_more_than_a_week_must_last_for_an_hour() {
-        let rounds = [
-            (0, 7, 0, false),
-            (1, 8, 0, true),
-            (60, 8, 0, true),
-            (61, 8, 0, false),
-            (62, 0, 0, false),
-            (63, 8, 0, true),
-            (99, -900, 0, true),
-            (158, -900, 0, true),
-            (159, -900, 0, false),
-        ];
-        check("no evidence", false, &rounds);
-    }
-
-    #[test]
-    fn only_a_step_that_was_not_followed_counts_as_corrected() {
-        for is_followed in [false, true] {
-            let mut steps = LargeSteps::default();
-            let readings = |days| Readings {
-                own: Clocks { time: 0, wall: days * DAY_MS },
-                running_ms: 0,
-                suspended_ms: 0,
-            };
-            let doubt = steps.doubt(readings(30), async { false }).now_or_never().unwrap();
-            doubt.unwrap().is_recorded = true;
-            if is_followed {
-                steps.note_followed(0);
-            }
-            assert!(steps.doubt(readings(0), async { false }).now_or_never().unwrap().is_none());
-            assert_eq!([steps.take_correction(), steps.take_correction()], [!is_followed, false]);
-        }
-    }
-
-    #[test]
-    fn a_step_that_is_evidently_right_is_followed_at_once() {
-        check("a suspension", false, &[(0, 0, 5, false), (900, 10, 15, false)]);
-        check("one before the start", false, &[(0, 0, 10, false), (900, 10, 10, true)]);
-        check(
-            "one that was followed",
-            false,
-            &[(0, 0, 0, false), (1, 0, 9, false), (2, 9, 9, true)],
-        );
-        check("a short one", false, &[(0, 0, 0, false), (900, 400, 1, true)]);
-        check("a boot ahead", false, &[(0, 0, 0, false), (59, -400, 0, false)]);
-        check("a step back behind the data", true, &[(0, 0, 0, false), (1, -30, 0, true)]);
-        check("a late step back", false, &[(0, 0, 0, false), (60, -400, 0, true)]);
-        check("a boot behind", true, &[(0, 0, 0, false), (59, 9000, 0, false)]);
-        check("a late step to a bucket that is ahead", true, &[(60, 9000, 0, true)]);
-    }
-}
+mod tests;

@@ -79,6 +79,8 @@ struct Inner {
     tickets: Tickets,
     relay: crate::outbound::Relay,
     clock_skew_max_ms: i64,
+    /// The time of the newest write from before this process.
+    newest_write_at_start: Option<i64>,
     admin_keys: AdminKeys,
     peer_addr: String,
     url: String,

@@ -86,9 +86,11 @@ impl Node {
         if let Some(evidence) = data.divergence()? {
             group.quarantine_diverged(&evidence).await;
         }
-        let raft_routes = group.raft().routes();
+
         let node = Node(Arc::new(Inner {
             host,
+            // Raft has replayed its log by now, and nothing has been written yet.
+            newest_write_at_start: clock::newest_write(group.state().view()).await,
             services: Services::new(&group, config),
             group,
             stored_identity,
@@ -117,7 +119,7 @@ impl Node {
             handover: Mutex::new(None),
             compaction: watch::Sender::new(None),
         }));
-        let routes = raft_routes.merge(peer_api::routes(node.clone()));
+        let routes = node.group().raft().routes().merge(peer_api::routes(node.clone()));
         // Before peers can poll this node, which would seem to lack the option.
         backup::start(&node, config)?;
         if !environment.is_alone {

@@ -6,10 +6,10 @@
 //! disk, and no other node knows it.
 
 use std::collections::HashMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use kvdb_core::bucket_shares::BucketShares;
-use kvdb_core::clock::random_name;
+use kvdb_core::clock::{BootInstant, random_name};
 use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::{BucketId, Credential};
 use parking_lot::Mutex;
@@ -26,7 +26,7 @@ const SWEEP_EVERY: Duration = Duration::from_secs(1);
 struct Ticket {
     credential: Credential,
     request: Digest,
-    issued: Instant,
+    issued: BootInstant,
     _share: OwnedSemaphorePermit,
 }
 
@@ -55,11 +55,11 @@ impl Default for Tickets {
 #[derive(Default)]
 struct Issued {
     tickets: HashMap<String, Ticket>,
-    swept: Option<Instant>,
+    swept: Option<BootInstant>,
 }
 
 impl Issued {
-    fn sweep(&mut self, now: Instant) {
+    fn sweep(&mut self, now: BootInstant) {
         if self.swept.is_some_and(|swept| now.duration_since(swept) < SWEEP_EVERY) {
             return;
         }
@@ -77,7 +77,7 @@ impl Tickets {
         path_and_query: &str,
         credential: &Credential,
     ) -> Result<String> {
-        let issued = Instant::now();
+        let issued = BootInstant::now();
         let request = digest(method, path_and_query);
         let mut issued_tickets = self.0.lock();
         issued_tickets.sweep(issued);

@@ -7,7 +7,7 @@ use std::future::Future;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::FutureExt;
 use kvdb_rows::error::{Error, Result};
@@ -15,7 +15,7 @@ use kvdb_rows::mutant::{self, Mutant};
 use kvdb_rows::progress::Progress;
 use openraft::async_runtime::WatchReceiver;
 use openraft::storage::RaftLogStorage;
-use parking_lot::Mutex;
+
 use tokio::sync::watch;
 
 use super::compaction::{self, Compaction, Rules};
@@ -71,8 +71,6 @@ pub struct RaftGroup {
     pub(super) confirmations: Arc<Confirmations>,
     /// Shares read indexes: the index to read at, and the term.
     read_indexes: SharedQuery<(u64, u64)>,
-    /// The last moment at which everything that was committed is known to be in this node's state.
-    current_at: Arc<Mutex<Option<Instant>>>,
 }
 
 impl RaftGroup {
@@ -136,7 +134,7 @@ impl RaftGroup {
             pauses: watch::Sender::new(false),
             traffic,
             read_indexes: SharedQuery::default(),
-            current_at: Arc::default(),
+
             reads: Arc::default(),
             confirmations: Arc::new(Confirmations::new(context, 2 * timing.election_timeout())),
         })
@@ -286,21 +284,9 @@ impl RaftGroup {
         quorum_age(&self.raft.metrics().borrow_watched())
     }
 
-    /// Notes that this node's state has everything that was committed at a moment.
-    pub fn note_current(&self, at: Instant) {
-        *self.current_at.lock() = Some(at);
-    }
-
-    /// Maximum age of this node's state: the time since the last moment at which it is known to have had
-    /// everything that was committed. `None` if there was none since the start.
-    ///
-    /// A message of the leader is no such moment: this node may lack entries that the leader has, and a leader
-    /// that was cut off and replaced still sends messages to those that it reaches.
-    pub fn state_age(&self) -> Option<Duration> {
-        if mutant::is(Mutant::AgeZero) || has_everything(&self.raft.metrics().borrow_watched()) {
-            return Some(Duration::ZERO);
-        }
-        self.current_at.lock().map(|at| at.elapsed())
+    /// Returns true if this node's state has everything that is committed, because it is the only voter.
+    pub fn has_everything(&self) -> bool {
+        has_everything(&self.raft.metrics().borrow_watched())
     }
 
     /// The reason why Raft has stopped for good, if it has.

@@ -1,4 +1,5 @@
-//! Steps of the clock by more than a week, and all that depends on the time. `node::clock_step` has the rules.
+//! Steps of the clock by more than a week, and all that depends on the time. `node::clock_step` has the rule, and the table of all
+//! events.
 
 use cluster_tests::lab::{Isolation, Lab};
 
@@ -7,6 +8,7 @@ use super::*;
 const DAY_NANOS: i64 = 86_400 * 1_000_000_000;
 const FOLLOWED: &str = "the wall clock has stepped, and is followed";
 const DOUBTED: &str = "has stepped by more than a week";
+const DOUBTED_FORWARDS: &str = "may expire as soon as it follows";
 
 /// Each event ends with the right time on all wall clocks.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -19,6 +21,10 @@ enum Event {
     BootBehind,
     /// Just after a restart, the clocks are five years ahead for a moment.
     ShortWrongStep,
+    /// The same after a restart with the clocks a minute behind.
+    WrongStepFromBehind,
+    /// Just after a restart, the clocks are a month behind, and then a year ahead.
+    WrongStepsBothWays,
     /// A day after the last write and just after a restart, the clocks are a month behind for a moment.
     ShortStepBack,
     /// The virtual machines pause for ten days, which no boot clock notices.
@@ -32,6 +38,13 @@ struct Expiring {
 }
 
 impl Site {
+    async fn create_buckets(&mut self) {
+        self.cluster.ready().await;
+        self.cluster.create_bucket(1, "shop", "").await;
+        self.ok("bucket create --id vault --private --secret-key s");
+        self.ok("set vault k 1 --key s");
+    }
+
     async fn create_expiring(&self, name: &'static str, ttl: u64) -> Expiring {
         let (http, at) = (&self.cluster.http, |path: String| self.cluster.at(1, &path));
         http.put(at(format!("/shop/{name}?ttl={ttl}")), "1").must(TIMEOUT).await;
@@ -57,6 +70,19 @@ impl Site {
             holds(found == expected, || format!("key, token and lock: {found:?}"))
         })
         .await;
+    }
+
+    /// The first requests after a suspension come before any node has compared its clocks.
+    async fn check_waking(&self, earlier: &Expiring) {
+        self.cluster
+            .http
+            .get(self.cluster.at(1, "/vault/k"))
+            .bearer(&earlier.token)
+            .expect(401)
+            .await;
+        let waking = self.create_expiring("waking", 3600).await;
+        self.until_alive(&self.create_expiring("short", 2).await, false).await;
+        self.until_alive(&waking, true).await;
     }
 
     pub(super) async fn restart_all(&mut self, while_stopped: impl FnOnce()) {
@@ -93,10 +119,7 @@ async fn check(event: Event, nodes: u64) {
     set_days(&all, -days_before);
     let cluster = Cluster::launch_at(&Launch::of(nodes), scenario.dir().join("logs"), places);
     let mut site = Site { cluster, scenario, bucket_key: None };
-    site.cluster.ready().await;
-    site.cluster.create_bucket(1, "shop", "").await;
-    site.ok("bucket create --id vault --private --secret-key s");
-    site.ok("set vault k 1 --key s");
+    site.create_buckets().await;
     // A node that starts ahead would delete these at once, as in every release.
     let earlier = match event {
         Event::BootAhead => None,
@@ -107,8 +130,7 @@ async fn check(event: Event, nodes: u64) {
     match event {
         Event::Suspension => {
             all.iter().for_each(|id| offset(id).set_suspended(10 * DAY_NANOS).unwrap());
-            set_days(&all, 0);
-            site.until_all_log(&all, FOLLOWED).await;
+            site.check_waking(earlier.as_ref().unwrap()).await;
         }
         Event::BootAhead | Event::BootBehind => {
             let (wrong, days) = match event {
@@ -119,12 +141,20 @@ async fn check(event: Event, nodes: u64) {
             set_days(wrong, 0);
             site.until_all_log(wrong, FOLLOWED).await;
         }
-        Event::ShortWrongStep => {
-            site.restart_all(|| ()).await;
+        Event::ShortWrongStep | Event::WrongStepFromBehind | Event::WrongStepsBothWays => {
+            let behind = i64::from(event == Event::WrongStepFromBehind) * DAY_NANOS / 24 / 60;
+            site.restart_all(|| all.iter().for_each(|id| offset(id).set(-behind).unwrap())).await;
+            if event == Event::WrongStepsBothWays {
+                set_days(&all, -30);
+                site.until_all_log(&all, DOUBTED).await;
+            }
             set_days(&all, 5 * 365);
-            site.until_all_log(&all, DOUBTED).await;
+            site.until_all_log(&all, DOUBTED_FORWARDS).await;
             site.until_alive(earlier.as_ref().unwrap(), true).await;
             set_days(&all, 0);
+            if behind > 0 {
+                site.until_all_log(&all, FOLLOWED).await;
+            }
         }
         Event::ShortStepBack => {
             site.restart_all(|| set_days(&all, 0)).await;
@@ -137,7 +167,7 @@ async fn check(event: Event, nodes: u64) {
         }
         Event::Pause => {
             set_days(&all, 0);
-            site.until_all_log(&all, "may expire as soon as it follows").await;
+            site.until_all_log(&all, DOUBTED_FORWARDS).await;
         }
     }
 
@@ -171,7 +201,8 @@ async fn check_afterwards(mut site: Site, event: Event, earlier: Option<Expiring
 
 async fn check_all(nodes: u64) {
     use Event::*;
-    for event in [Suspension, BootAhead, BootBehind, ShortWrongStep, ShortStepBack, Pause] {
+    let wrong_steps = [ShortWrongStep, WrongStepFromBehind, WrongStepsBothWays, ShortStepBack];
+    for event in [Suspension, BootAhead, BootBehind, Pause].into_iter().chain(wrong_steps) {
         check(event, nodes).await;
     }
 }
@@ -210,4 +241,25 @@ async fn a_wrong_step_that_was_corrected_hinders_no_later_restore_heavy() {
     let before =
         CliOutput::of(Command::new("date").args(["-u", "-d", "-1 hour", "+%FT%TZ"])).stdout;
     assert_eq!(site.restored(&format!("store --at {}", before.trim())), "good");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_age_of_a_stale_read_includes_a_suspension_heavy() {
+    let scenario = Scenario::begin("suspended-follower");
+    let mut lab = Lab::new(Isolation::Plain("loopback".to_owned()), scenario.dir()).unwrap();
+    let places = (1..=3).map(|id| lab.place(id).unwrap()).collect();
+    let mut cluster = Cluster::launch_at(&Launch::of(3), scenario.dir().join("logs"), places);
+    cluster.ready().await;
+    cluster.create_bucket(1, "shop", "").await;
+    cluster.http.put(cluster.at(1, "/shop/k"), "old").must(TIMEOUT).await;
+    cluster.agree().await;
+    let age = async |cluster: &Cluster| -> u64 {
+        let reply = cluster.http.get(cluster.at(3, "/shop/k?consistency=stale")).expect(200).await;
+        reply.header("x-kvdb-age-ms").unwrap().parse().unwrap()
+    };
+    // Until the node has reached the leader, it takes the age from its wall clock, which would hide the fault.
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    [1, 2].into_iter().for_each(|id| cluster.kill(id));
+    lab.clock().unwrap().offset(3).unwrap().set_suspended(DAY_NANOS).unwrap();
+    assert!(age(&cluster).await >= 86_400_000);
 }

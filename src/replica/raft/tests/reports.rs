@@ -1,7 +1,6 @@
 //! The status, the notices and the marks that a replica reports to the layers above it.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kvdb_rows::encoding;
@@ -22,14 +21,12 @@ async fn only_a_sole_voter_knows_by_itself_that_its_state_is_current() {
     let leader = Node::leader(&timing()).await;
     let learner = leader.add(2).await;
     learner.catches_up(&leader).await;
-    until("the leader is current", || leader.group.state_age() == Some(Duration::ZERO)).await;
+    until("the leader is current", || leader.group.has_everything()).await;
     assert_eq!(leader.group.quorum_age(), None);
-    assert_eq!(learner.group.state_age(), None);
-    learner.group.note_current(Instant::now() - Duration::from_secs(3));
-    assert!(learner.group.state_age() >= Some(Duration::from_secs(3)));
+    assert!(!learner.group.has_everything());
     let _voter = leader.add_voter(3).await;
     until("the leader has a quorum", || leader.group.quorum_age().is_some()).await;
-    assert_eq!(leader.group.state_age(), None);
+    assert!(!leader.group.has_everything());
 }
 
 #[tokio::test(flavor = "multi_thread")]
