@@ -68,7 +68,8 @@ pub(crate) async fn check(client: &Client) -> Result<(), CliError> {
             )))
         }
         Some(_) => Err(CliError::Other(
-            "the members differ, and no sound majority agrees: their logs say where".to_owned(),
+            "the data is damaged or differs, and no sound majority agrees: the nodes' logs say where. Run `kvdb backup create` \
+             before you restart any node, and see docs/guides/recovery.md".to_owned(),
         )),
     }
 }

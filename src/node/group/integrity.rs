@@ -5,7 +5,8 @@
 //! or a memory has changed them. Or the totals may differ between the nodes, at the same place of the log.
 //!
 //! A check begins at a mark that the leader appends to the log. Each node takes the digest of all totals there, and then
-//! counts its rows again, slowly. What the results mean together is decided by `node::integrity`.
+//! counts its rows again, slowly, and reads the other files that a start needs. `node::integrity` decides what the
+//! results mean together.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::{jobs, store};
 use kvdb_core::progress::{Meter, SCRUB};
-use kvdb_replica::raft::{CHECKPOINT, Marked};
+use kvdb_replica::raft::{CHECKPOINT, Marked, check_running};
 use kvdb_replica::storage::{Pace, PacedView, State, StopOnDrop, spawn_low_priority};
 use tokio::sync::watch;
 
@@ -29,7 +30,7 @@ pub struct Check {
     pub index: u64,
     /// The digest of the totals of all buckets there.
     pub digest: String,
-    /// The first bucket whose rows do not match its totals, as text; empty if all match. `None` until all are counted.
+    /// The first damaged file or bucket, as text; empty if there is none. `None` until all are counted.
     pub mismatch: Option<String>,
 }
 
@@ -111,10 +112,14 @@ impl Group {
         let check = Check { index, digest, mismatch: None };
         publish(&check);
         let (state, has_space) = (Arc::clone(&self.0.state), !self.disk_is_full());
-        let meter = self.0.scrub_meter.clone();
-        let mismatch =
-            spawn_low_priority("recount", move || recount(&state, has_space, &meter, &stop))?
-                .await??;
+        let (meter, log) = (self.0.scrub_meter.clone(), self.0.log.clone());
+        let scrub = move || match check_running(&state, &log, PACE, &stop) {
+            Err(Error::Corrupt { what, detail }) => {
+                Ok(format!("this node could not start again: corrupt {what}: {detail}"))
+            }
+            checked => checked.and_then(|()| recount(&state, has_space, &meter, &stop)),
+        };
+        let mismatch = spawn_low_priority("recount", scrub)?.await??;
         publish(&Check { mismatch: Some(mismatch), ..check });
         Ok(())
     }

@@ -52,6 +52,11 @@ impl StoredIdentity {
         self.identity.lock().clone()
     }
 
+    /// Writes the identity again, in case its file is damaged.
+    pub(super) fn rewrite(&self) -> Result<()> {
+        self.data.set_identity(&self.identity.lock())
+    }
+
     /// Reads and changes the identity on disk, as one step.
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut Identity) -> Result<T>) -> Result<T> {
         let mut identity = self.identity.lock();

@@ -164,8 +164,8 @@ impl Node {
                 tracing::error!(
                     index = check.index,
                     mismatch,
-                    "the data of the nodes differs, and no sound majority agrees: compare GET /-/digest, and keep a \
-                     backup"
+                    "the data is damaged or differs, and no sound majority agrees: take a backup before any restart, and \
+                     compare GET /-/digest"
                 );
                 DataState::Unclear
             }

@@ -49,10 +49,10 @@ impl Node {
 
     async fn resync(self) {
         tracing::info!("getting a new copy of the data from the leader");
-        let renewed = self.group().replace_state().await;
-        match renewed
-            .and_then(|last| self.0.stored_identity.data.set_corruption(None).map(|()| last))
-        {
+        let (renewed, stored) = (self.group().replace_state().await, &self.0.stored_identity);
+        let finish =
+            |last| stored.rewrite().and_then(|()| stored.data.set_corruption(None)).map(|()| last);
+        match renewed.and_then(finish) {
             Ok(last) => {
                 tracing::info!(last, "this node has a new copy of the data");
                 self.group().set_corruption(None);

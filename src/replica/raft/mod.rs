@@ -112,7 +112,9 @@ pub use replay::{Replay, apply_log, found_alone};
 pub use replication::CHECKPOINT;
 pub use round_trips::PING_AGE_MAX;
 pub use shared_query::SharedQuery;
-pub use start_checks::{check_log, check_stopped_log, reject_lost_log, reject_old_identity};
+pub use start_checks::{
+    check_log, check_running, check_stopped_log, reject_lost_log, reject_old_identity,
+};
 pub use state_machine::{BeforeVersion, Marked, StateMachine};
 pub use status::{Leadership, RaftStatus};
 pub use timing::Timing;

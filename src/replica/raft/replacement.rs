@@ -49,6 +49,9 @@ impl RaftGroup {
         E: std::fmt::Display,
     {
         let _pause = Pause::begin(self);
+        // The log may be damaged too. The purge after the installation deletes its present files.
+        let last = *self.log.appended().borrow();
+        self.log.begin_erasure(last).await?;
         let (headers, body) = fetch.await?;
         let (vote, snapshot) = self.snapshots.receive_body(&headers, body).await?;
         let last = snapshot.meta.last_log_id.map_or(0, |log_id| log_id.index);

@@ -1,10 +1,12 @@
-//! Checks that the parts of a data directory belong together. A start and `kvdb backup verify` share them.
+//! Checks that the parts of a data directory belong together. A start, `kvdb backup verify` and the scrub share them.
+
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use kvdb_rows::error::{Error, Result};
 
 use super::applied::applied_index;
 use super::log::LogStore;
-use crate::storage::{Identity, StoppedState};
+use crate::storage::{Identity, Pace, State, StoppedState};
 
 /// Rejects a log from which a node with this identity and this last applied entry cannot continue.
 pub fn check_log(log: &LogStore, applied: u64, identity: &Identity) -> Result<()> {
@@ -27,6 +29,21 @@ pub fn check_stopped_log(stopped: &StoppedState) -> Result<()> {
     }
     let log = LogStore::open_read_only(&data.log())?;
     check_log(&log, applied_index(&*stopped.view())?, &identity)
+}
+
+/// Reads the files of a running node other than its tables, and fails with [`Error::Corrupt`] if a start would. Ends soon after
+/// `stop` is set.
+pub fn check_running(state: &State, log: &LogStore, pace: Pace, stop: &AtomicBool) -> Result<()> {
+    // A file that the node was just replacing is whole at the second look.
+    reject_old_identity(&state.check_small_files().or_else(|_| state.check_small_files())?, log)?;
+    let mut paced = pace.begin();
+    log.scrub(|bytes| {
+        std::thread::sleep(paced.rest(bytes));
+        match stop.load(Ordering::Relaxed) {
+            true => Err(Error::Io("nobody waits for this check any more".to_owned())),
+            false => Ok(()),
+        }
+    })
 }
 
 /// Rejects an identity from before this node joined its cluster, as from an old copy: only a member writes a log.

@@ -429,7 +429,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot<Arc<Checkpoint>>>> {
         let current = self.snapshot.lock().clone();
-        let current = current.filter(|own| self.compaction.has_log_after(last_index(&own.meta)));
+        let current = current.filter(|own| {
+            !own.snapshot.is_damaged() && self.compaction.has_log_after(last_index(&own.meta))
+        });
         let is_empty = applied_entry(&*self.state.view()).map_err(io::Error::other)?.is_none();
         if current.is_some() || is_empty {
             return Ok(current);

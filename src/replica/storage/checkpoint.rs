@@ -27,12 +27,28 @@ pub struct Checkpoint {
     path: PathBuf,
     /// Tells the directory from another that has taken its name.
     directory: Option<fs::Metadata>,
+    is_damaged: AtomicBool,
 }
 
 impl Checkpoint {
     /// Takes over an existing directory.
     pub fn adopt(path: PathBuf) -> Self {
-        Checkpoint { directory: path.metadata().ok(), path }
+        Checkpoint { directory: path.metadata().ok(), path, is_damaged: AtomicBool::new(false) }
+    }
+
+    /// Notes that it cannot be used, and logs why. It may be old, so the state itself can be sound.
+    pub fn note_damage(&self, why: &dyn std::fmt::Display) {
+        if !self.is_damaged.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                %why,
+                "this node's snapshot is damaged or gone, and is replaced. If that repeats, run `kvdb cluster check`"
+            );
+        }
+    }
+
+    /// Returns true after [`Checkpoint::note_damage`].
+    pub fn is_damaged(&self) -> bool {
+        self.is_damaged.load(Ordering::Relaxed)
     }
 
     /// The directory.

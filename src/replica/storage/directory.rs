@@ -243,7 +243,7 @@ impl DataDir {
     }
 }
 
-fn decode_identity(bytes: &[u8]) -> Result<Identity> {
+pub(super) fn decode_identity(bytes: &[u8]) -> Result<Identity> {
     if encoding::layout(bytes) != Some(VERSIONED) {
         return encoding::decode("IDENTITY", bytes);
     }

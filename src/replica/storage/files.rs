@@ -1,17 +1,20 @@
 //! The files of the state: whether a restart would find them, and which of them are obsolete.
 
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::fs;
 use std::io::ErrorKind;
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use kvdb_rows::error::Result;
+use kvdb_rows::error::{Error, Result};
 
 use super::db::storage_error;
+use super::directory::{Identity, decode_identity};
 use super::kept_tables::is_table;
 use super::ownership::is_lost;
 use super::paths::is_same;
-use super::state::State;
+use super::state::{State, read_current};
 
 impl State {
     /// The table files in use, with their sizes.
@@ -46,6 +49,22 @@ impl State {
             of_node.into_iter().chain(of_db.map(|name| db.path().join(name))).map(|path| (path, 1));
         let mut all = small.chain(self.tables().unwrap_or_default());
         all.find(|(path, size)| is_lost(path, |found| found.len() < *size)).map(|(path, _)| path)
+    }
+
+    /// Reads the small files that lead a start to this state, and returns the identity among them.
+    pub fn check_small_files(&self) -> Result<Identity> {
+        let db = self.db();
+        if read_current(self.directory())?.map(|name| self.directory().join(name)).as_deref()
+            != Some(db.path())
+        {
+            return Err(Error::corrupt("state/CURRENT", "it does not name the database in use"));
+        }
+        let current = fs::read(db.path().join("CURRENT"))?;
+        let manifest = current.strip_suffix(b"\n").map(OsStr::from_bytes);
+        if !manifest.is_some_and(|name| db.path().join(name).is_file()) {
+            return Err(Error::corrupt("the database's CURRENT", "it names no manifest"));
+        }
+        decode_identity(&fs::read(self.directory().with_file_name("IDENTITY"))?)
     }
 
     /// Returns a test that holds once no view has an earlier state than the present one. Until then, compactions keep its values.

@@ -227,7 +227,7 @@ impl State {
 }
 
 pub(super) fn read_current(dir: &Path) -> Result<Option<String>> {
-    match fs::read_to_string(dir.join("CURRENT")) {
+    match fs::read(dir.join("CURRENT")).map(|name| String::from_utf8_lossy(&name).into_owned()) {
         Ok(name) if dir.join(name.trim()).is_dir() => Ok(Some(name.trim().to_owned())),
         Ok(name) => Err(Error::corrupt("state/CURRENT", format!("no directory {name:?}"))),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),

@@ -73,7 +73,8 @@ async fn a_copy_of_a_running_node_does_not_take_its_place() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_check_reads_from_disk_and_not_from_caches() {
     let site = Site::start("check-footer", 1).await;
-    site.cluster.admin("POST", 1, "/-/cluster/snapshot", "").await;
+    // RocksDB soon replaces a table that was merely flushed, and damage to a replaced file is harmless.
+    site.ok("cluster compact");
     site.ok("cluster check");
     // The footer of a table is read once and then kept in memory.
     let tables = format!("'{}'/state/db-*/*.sst", site.cluster.data(1).display());
@@ -93,11 +94,63 @@ async fn a_check_names_the_node_with_a_damaged_table_heavy() {
         site.cluster.http.put(site.cluster.at(1, &format!("/shop/{key}")), value).expect(200).await;
     }
     site.cluster.agree().await;
-    site.cluster.admin("POST", 3, "/-/cluster/snapshot", "").await;
+    site.ok("cluster compact");
     site.ok("cluster check");
     let tables = format!("'{}'/state/db-*/*.sst", site.cluster.data(3).display());
     site.shell(&format!(
         "printf rotten | dd conv=notrunc bs=1 seek=150000 of=$(ls -S {tables} | head -1)"
     ));
     site.fails("cluster check", "kvdb cluster renew");
+}
+
+/// A file that a start reads, and the offset at which it is damaged.
+const START_FILES: [(&str, u64); 4] = [
+    ("log/segments/*.log", 20_000),
+    ("IDENTITY", 5),
+    ("state/CURRENT", 0),
+    ("state/db-*/CURRENT", 0),
+];
+
+impl Site {
+    async fn damage(&self, id: u64, (file, offset): (&str, u64)) {
+        for key in 0..5 {
+            let value: String = std::iter::repeat_with(fastrand::alphanumeric).take(9000).collect();
+            self.cluster
+                .http
+                .put(self.cluster.at(1, &format!("/shop/{key}")), value)
+                .expect(200)
+                .await;
+        }
+        self.cluster.agree().await;
+        let data = self.cluster.data(id).display().to_string();
+        self.shell(&format!("set -- '{data}'/{file}; printf '\\377\\376\\375\\374' | dd conv=notrunc bs=1 seek={offset} of=$1"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_check_finds_what_would_prevent_a_start_while_a_backup_is_still_possible_heavy() {
+    for file in START_FILES {
+        let site = Site::start("check-start", 1).await;
+        site.damage(1, file).await;
+        site.fails("cluster check", "kvdb backup create");
+        site.cluster.until_logged(1, "could not start again").await;
+        site.ok("backup create store");
+        site.ok("backup verify store");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_resync_repairs_what_would_prevent_a_start_heavy() {
+    let mut site = Site::start("resync-start", 3).await;
+    site.ok("cluster transfer 1");
+    for file in START_FILES {
+        site.damage(3, file).await;
+        site.fails("cluster check", "kvdb cluster renew");
+        site.ok(&format!("cluster renew --url {}", site.cluster.url(3)));
+        site.ok("cluster check");
+    }
+    site.cluster.kill(3);
+    site.cluster.restart(3);
+    site.cluster.ready().await;
+    site.cluster.agree().await;
 }

@@ -57,6 +57,12 @@ pub(super) fn open(bytes: &[u8], nonce: u64, position: u64) -> Option<&[u8]> {
     content.get(POSITION_BYTES + LENGTH_BYTES..).filter(|records| is_valid && !records.is_empty())
 }
 
+/// The length of the frame with this header.
+pub(super) fn length(header: &[u8; FRAME_HEADER_BYTES]) -> u64 {
+    let records = header.last_chunk().map_or(0, |length| u32::from_be_bytes(*length));
+    FRAME_HEADER_BYTES as u64 + u64::from(records)
+}
+
 /// Returns true if a frame begins at a position, whole or not.
 pub(super) fn is_begun(bytes: &[u8], position: u64) -> bool {
     bytes.get(CHECKSUM_BYTES..CHECKSUM_BYTES + POSITION_BYTES) == Some(&position.to_be_bytes())

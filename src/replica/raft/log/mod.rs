@@ -64,6 +64,7 @@ pub(super) mod lossy_disk;
 mod raft_storage;
 mod read_only_disk;
 mod recovery;
+mod scrub;
 mod segment;
 mod shared;
 mod store;

@@ -388,11 +388,24 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
                 transfer.ok_or_else(|| interrupted("the log after the snapshot is purged"))?;
             let inventory = self.inventory(&snapshot.snapshot).await?;
             let size = snapshot::size_header(&snapshot.snapshot).map_err(unreachable)?;
+            let checkpoint = Arc::clone(&snapshot.snapshot);
             let parts = snapshot::parts(vote, snapshot, inventory, pace, transfer.rests())
                 .map_err(unreachable)?;
             let body = reqwest::Body::wrap_stream(parts);
             let request = self.post("/raft/snapshot").await?.headers(size).body(body);
-            let response = check_accepted(self.context.connector.link.send(request).await)?;
+            let response = match self.context.connector.link.send(request).await {
+                // The receiver has found it corrupt.
+                Ok(response) if response.status() == http::StatusCode::BAD_REQUEST => {
+                    let why = format!(
+                        "node {} rejected it: {}",
+                        self.target,
+                        response.text().await.unwrap_or_default()
+                    );
+                    checkpoint.note_damage(&why);
+                    return Err(unreachable(why));
+                }
+                response => check_accepted(response)?,
+            };
             let bytes = response.bytes().await.map_err(interrupted)?;
             let answer: wire::SnapshotResponse =
                 encoding::decode("snapshot answer", &bytes).map_err(unreachable)?;

@@ -1,5 +1,7 @@
 //! Members that get the leader's state instead of its entries.
 
+use std::path::Path;
+
 use bytes::Bytes;
 use kvdb_rows::error::Error;
 use kvdb_rows::kv::{DIRECTORY, Store, store};
@@ -47,13 +49,56 @@ async fn a_repeated_transfer_leaves_out_the_tables_that_have_arrived() {
     leader.fill(1, 500_000).await;
     leader.purge_all().await;
     *leader.network.lost_response.lock() = Some(SNAPSHOT);
+    let snapshots = || {
+        Vec::from_iter(
+            std::fs::read_dir(leader.disk.data.snapshots()).unwrap().map(|own| own.unwrap().path()),
+        )
+    };
+    let before = snapshots();
     let learner = leader.add(2).await;
     learner.catches_up(&leader).await;
     let sizes = leader.network.sizes(SNAPSHOT);
     assert!(sizes[0] > 500_000 && sizes[1] < 250_000, "{sizes:?}");
+    assert_eq!(snapshots(), before, "the snapshot is not taken for damaged");
     leader.fill(1, 10).await;
     let kept = || std::fs::read_dir(learner.disk.data.incoming()).unwrap().count();
     until("the received files are deleted", || kept() == 0).await;
+}
+
+/// Changes a file of a checkpoint, but not the state's file to which it is a hard link.
+fn rewrite(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
+    let mut bytes = std::fs::read(path).unwrap();
+    change(&mut bytes);
+    std::fs::remove_file(path).unwrap();
+    std::fs::write(path, bytes).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_replaces_a_snapshot_that_is_damaged_or_gone() {
+    let damages: [fn(&Path); 5] = [
+        |file| rewrite(file, |bytes| *bytes.iter_mut().nth_back(2).unwrap() ^= 1),
+        |file| {
+            rewrite(file, |bytes| {
+                bytes.iter_mut().skip(10).step_by(100_000).for_each(|byte| *byte ^= 1)
+            })
+        },
+        |file| rewrite(file, |bytes| bytes.truncate(bytes.len() / 2)),
+        |file| std::fs::remove_file(file).unwrap(),
+        |file| std::fs::remove_dir_all(file.parent().unwrap()).unwrap(),
+    ];
+    let files =
+        |folder: &Path| std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    for (name, damage) in
+        [".sst", "MANIFEST", "CURRENT"].iter().flat_map(|name| damages.map(|own| (name, own)))
+    {
+        let leader = Node::leader(&timing()).await;
+        leader.fill(1, 500_000).await;
+        leader.purge_all().await;
+        let checkpoint = files(&leader.disk.data.snapshots()).max().unwrap();
+        let named = files(&checkpoint).filter(|file| file.to_string_lossy().contains(name));
+        damage(&named.max_by_key(|file| file.metadata().unwrap().len()).unwrap());
+        leader.add(2).await.catches_up(&leader).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

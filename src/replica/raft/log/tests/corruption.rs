@@ -339,3 +339,45 @@ async fn a_missing_file_after_the_purged_entries_is_refused() {
     fs::remove_file(&segments(dir.path())[0]).unwrap();
     assert!(is_corrupt(LogStore::open_with(dir.path(), small_segments())));
 }
+
+#[tokio::test]
+async fn a_scrub_finds_each_changed_byte_of_the_synced_log_and_no_other() {
+    let dir = dir();
+    let store = log_of_many_files(dir.path()).await;
+    settle(&store);
+    let start = |path: &PathBuf| path.file_stem().unwrap().to_str().unwrap().parse().unwrap();
+    let (files, synced) = (segments(dir.path()), store.disk_bytes().unwrap());
+    let ends = files.iter().skip(1).map(start).chain([synced]);
+    for (path, end) in files.iter().zip(ends) {
+        let (whole, used) = (fs::read(path).unwrap(), (end - start(path)) as usize);
+        for at in 0..whole.len() {
+            let mut bytes = whole.clone();
+            bytes[at] ^= 1;
+            for changed in [&bytes[..], &whole[..at]] {
+                fs::write(path, changed).unwrap();
+                let found = store.scrub(|_| Ok(()));
+                assert_eq!(matches!(found, Err(Error::Corrupt { .. })), at < used, "{path:?} {at}");
+            }
+        }
+        fs::write(path, whole).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_scrub_spares_a_log_that_is_purged_and_written_meanwhile() {
+    let dir = dir();
+    let store = log_of_many_files(dir.path()).await;
+    let (mut writing, mut next) = (store.clone(), 40);
+    let reuse_files = |_| {
+        futures::executor::block_on(async {
+            writing.purge(log_id(1, next - 1)).await.unwrap();
+            for index in next..next + 40 {
+                append(&mut writing, entries(index..index + 1)).await;
+            }
+        });
+        next += 40;
+        Ok(())
+    };
+    assert_eq!(tokio::task::unconstrained(async { store.scrub(reuse_files) }).await, Ok(()));
+    assert!(next > 120);
+}

@@ -28,7 +28,7 @@ const BURST_BYTES: usize = 16 << 20;
 
 /// The sizes of a checkpoint's table files, with which the receiver narrows its inventory.
 pub(in crate::raft::replication) fn table_sizes(checkpoint: &Checkpoint) -> Result<BTreeSet<u64>> {
-    let files = checkpoint.files()?.into_iter();
+    let files = checkpoint.files().inspect_err(|error| checkpoint.note_damage(error))?.into_iter();
     Ok(files.filter(|(name, _)| is_table(Path::new(name))).map(|(_, bytes)| bytes).collect())
 }
 
@@ -53,6 +53,10 @@ pub(in crate::raft::replication) fn parts(
     let _result = spawn_low_priority("snapshot-out", move || {
         let sent = send_parts(&parts, header, &snapshot.snapshot, &inventory, pace, rest);
         if let Err(error) = sent {
+            // With a receiver that still listens, only reading can have failed.
+            if !parts.is_closed() {
+                snapshot.snapshot.note_damage(&error);
+            }
             // This aborts the body, so the receiver gets no `End`.
             let _ = parts.blocking_send(Err(error));
         }
