@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use axum::body::Body;
 use futures::FutureExt;
+use http::header::CONTENT_RANGE;
 use http::{HeaderName, HeaderValue};
 use kvdb_core::api::paths;
-use kvdb_core::error::Result;
+use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::store;
 use kvdb_node::executor::Trace;
 
@@ -15,6 +16,7 @@ use super::endpoints::model::Endpoint;
 use super::request::body::RequestBody;
 use super::request::encoding::Encoding;
 use super::request::head::RequestHead;
+use super::request::names::Others;
 use super::response::Outcome;
 use super::response::failure::unknown_encoding_response;
 use super::server::state::ServerState;
@@ -74,6 +76,7 @@ async fn run(
         RequestBody::new(head, std::mem::take(stream), encoding, server.admission.clone());
     let is_read =
         endpoint.as_ref().is_ok_and(|own| !own.may_write()) && head.method != http::Method::HEAD;
+    let endpoint = endpoint.and_then(|own| check_whole(head, own));
     let mut outcome = match endpoint.and_then(|own| check_room(server, head, own)) {
         Ok(_) if encoding == Encoding::Unknown => Ok(unknown_encoding_response(head)),
         Ok(endpoint) => {
@@ -97,6 +100,21 @@ async fn run(
         *stream = rest;
     }
     outcome
+}
+
+/// Rejects a part of a body, as a resumed upload sends it: it would replace the whole. A script sees the header, and decides itself.
+fn check_whole<'e>(head: &RequestHead, endpoint: &'e Endpoint) -> Result<&'e Endpoint> {
+    let is_whole = |range: &str| {
+        let (last, length) = range.strip_prefix("bytes 0-")?.split_once('/')?;
+        (last.parse::<i64>().ok()?.checked_add(1)? == length.parse::<i64>().ok()?).then_some(())
+    };
+    let takes_body = !endpoint.body.is_empty() && endpoint.others != Others::Passed;
+    match takes_body.then(|| head.headers.get(CONTENT_RANGE)).flatten() {
+        Some(range) if range.to_str().ok().and_then(is_whole).is_none() => Err(Error::invalid(
+            "Content-Range names only a part of the body, and an upload cannot be resumed: send all of it",
+        )),
+        _ => Ok(endpoint),
+    }
 }
 
 /// Rejects a write whose response may be large, while earlier ones of its bucket wait to be sent.
