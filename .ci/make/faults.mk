@@ -115,9 +115,9 @@ simulate: setup setup-nextest ## Simulate replicas under faults with fresh seeds
 		.ci/nextest.sh $(ONE_CRATE) --cargo-profile $(PROFILE) --lib --profile fuzz --no-capture simulation::fresh_seeds
 
 .PHONY: mutation
-mutation: setup setup-mutation ## Check that the unit tests catch the mutants of cargo-mutants; RESUME=1 ONLY=text SINCE=commit
+mutation: setup setup-mutation ## Check that the unit tests catch the mutants of cargo-mutants; RESUME=1 ONLY=text SINCE=commit LISTED=1
 	@PYTHONDONTWRITEBYTECODE=1 $(ISOLATED) python3 .ci/mutation/run.py $(KVDB_CACHE)/mutation $(if $(RESUME),--resume) \
-		$(if $(ONLY),--only '$(ONLY)') $(call comma_flag,SINCE,since) $(call comma_flag,SECONDS,seconds)
+		$(if $(ONLY),--only '$(ONLY)') $(if $(LISTED),--listed) $(call comma_flag,SINCE,since) $(call comma_flag,SECONDS,seconds)
 
 .PHONY: fuzz
 fuzz: setup setup-nextest ## Test generated requests, scripts and bytes under AddressSanitizer, 5 minutes; MINUTES=n CASES=n SEED=n T=memory

@@ -147,6 +147,7 @@ def main() -> None:
     parser.add_argument("--since", metavar="COMMIT", help="only the mutants in lines that have changed since")
     parser.add_argument("--only", metavar="TEXT", default="", help="only the mutants with this text in their names")
     parser.add_argument("--seconds", type=float, default=math.inf, help="for tests of other crates, per mutant")
+    parser.add_argument("--listed", action="store_true", help="only the mutants in the list of survivors")
     options = parser.parse_args()
     mutants = list_mutants([])
     explained = {line for line in SURVIVORS.read_text().splitlines() if line and not line.startswith("#")}
@@ -156,19 +157,26 @@ def main() -> None:
     chosen = [mutant for mutant in chosen if options.only in mutant.name]
     if options.only and not chosen:
         sys.exit(f"no mutant has `{options.only}` in its name")
-    wanted = [mutant for mutant in chosen if mutant.name not in explained]
+    chosen = [mutant for mutant in chosen if mutant.name in explained or not options.listed]
     options.folder.mkdir(parents=True, exist_ok=True)
     results = Results(options.folder / "results.jsonl", resumes=options.resume)
-    test_mutants(Tree(options.folder / "checkout"), mutants, wanted, results, options.seconds)
-    counts = Counter(results.of(mutant).split()[0] for mutant in wanted)
-    for mutant in (mutant for mutant in wanted if results.of(mutant) == "survived"):
+    test_mutants(Tree(options.folder / "checkout"), mutants, chosen, results, options.seconds)
+    survivors = [mutant for mutant in chosen if results.of(mutant) == "survived"]
+    unexplained = [mutant for mutant in survivors if mutant.name not in explained]
+    refuted = [mutant for mutant in chosen if mutant.name in explained and mutant not in survivors]
+    for mutant in unexplained:
         say(f"SURVIVED at line {mutant.line}: {mutant.name}")
+    for mutant in refuted:
+        say(f"LISTED, but {results.of(mutant)}: {mutant.name}")
+    counts = Counter(results.of(mutant).split()[0] for mutant in chosen)
     say(
         f"{len(chosen)} mutants: {counts['caught']} caught, {counts['unviable']} do not compile, "
-        f"{len(chosen) - len(wanted)} explained, {counts['survived']} survived"
+        f"{len(survivors) - len(unexplained)} survived for a listed reason, {len(unexplained)} without one"
     )
-    if counts["survived"]:
+    if unexplained:
         sys.exit(f"catch each survivor with a test, delete its code, or give the reason in {SURVIVORS}")
+    if refuted:
+        sys.exit(f"remove the mutants that did not survive from {SURVIVORS}, and check the others with the same reason")
 
 
 if __name__ == "__main__":

@@ -90,6 +90,17 @@ impl DiskReads {
         }
     }
 
+    /// Runs tasks on this thread until those that a bucket has queued are done.
+    #[cfg(test)]
+    pub(super) fn serve_queued(&self, bucket: BucketId, vm: &mut Option<Vm>) {
+        let (last, mut ended) = oneshot::channel();
+        self.submit(bucket, |_| _ = last.send(()));
+        while let Some((key, task)) = ended.try_recv().err().and_then(|_| self.0.next(has_thread)) {
+            (task.work)(vm);
+            self.0.done(key, None);
+        }
+    }
+
     /// Ends the threads, and drops the tasks that wait.
     pub(super) fn stop(&self) {
         self.0.stop();

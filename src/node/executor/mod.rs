@@ -188,9 +188,32 @@ impl Executor {
         clock: Arc<ClockAndRandom>,
         stats: Arc<Stats>,
     ) -> Result<Arc<Self>> {
+        let (executor, pending) = Executor::new(settings, state, proposer, ready, clock, stats);
+        tokio::spawn(confirm_responses(pending, confirm));
+        Features::start(&executor)?;
+        for number in 0..disk_reads::THREADS {
+            executor
+                .spawn_thread(format!("disk-{number}"), |executor| executor.disk_reads.serve())?;
+        }
+        executor.spawn_thread("keeper".to_owned(), |executor| {
+            threads::keep_started(&executor.pool, |name, lane| {
+                executor.spawn_thread(name, move |executor| turn::run_turns(executor, lane))
+            });
+        })?;
+        Ok(executor)
+    }
+
+    /// An executor without threads, and its answers that need a read index.
+    fn new(
+        settings: Settings,
+        state: Arc<State>,
+        proposer: Proposer,
+        ready: ReadyTerm,
+        clock: Arc<ClockAndRandom>,
+        stats: Arc<Stats>,
+    ) -> (Arc<Self>, mpsc::UnboundedReceiver<Unconfirmed>) {
         // Bounded all the same: it holds at most the requests that were admitted.
         let (unconfirmed, pending) = mpsc::unbounded_channel();
-        tokio::spawn(confirm_responses(pending, confirm));
         let shedding = Arc::<Shedding>::default();
         let executor = Arc::new(Executor {
             queues: BucketQueues::default(),
@@ -215,17 +238,7 @@ impl Executor {
             runtime: tokio::runtime::Handle::current(),
             running_threads: watch::Sender::new(()),
         });
-        Features::start(&executor)?;
-        for number in 0..disk_reads::THREADS {
-            executor
-                .spawn_thread(format!("disk-{number}"), |executor| executor.disk_reads.serve())?;
-        }
-        executor.spawn_thread("keeper".to_owned(), |executor| {
-            threads::keep_started(&executor.pool, |name, lane| {
-                executor.spawn_thread(name, move |executor| turn::run_turns(executor, lane))
-            });
-        })?;
-        Ok(executor)
+        (executor, pending)
     }
 
     fn spawn_thread(

@@ -97,6 +97,12 @@ impl TurnProposals {
         }
     }
 
+    /// Takes what [`TurnProposals::send`] would give to Raft.
+    #[cfg(test)]
+    pub(super) fn take(&self) -> Vec<Proposal> {
+        std::mem::take(&mut self.held.lock().proposals)
+    }
+
     pub(super) fn send(&self) {
         let mut held = self.held.lock();
         let Held { proposals, earlier } = std::mem::take(&mut *held);

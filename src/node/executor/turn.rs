@@ -377,4 +377,6 @@ fn confirm(executor: &Executor, unconfirmed: Unconfirmed) {
 }
 
 #[cfg(test)]
+mod model;
+#[cfg(test)]
 mod tests;

@@ -449,4 +449,6 @@ impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
 }
 
 #[cfg(test)]
+mod model;
+#[cfg(test)]
 mod tests;

@@ -223,3 +223,6 @@ impl Store for Batch {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod model;

@@ -13,7 +13,7 @@ use crate::node::Node;
 const SOON: Duration = Duration::from_secs(10);
 const NEVER: Duration = Duration::from_secs(3600);
 
-async fn start() -> (Node, Arc<Executor>, TempDir) {
+pub(super) async fn start() -> (Node, Arc<Executor>, TempDir) {
     let dir = tempfile::tempdir().unwrap();
     let node = crate::node::tests::start(&dir, 1).await.remove(0);
     let executor = Arc::clone(node.group().executor());
@@ -30,6 +30,12 @@ fn queue_creation(queue: &BucketQueue) -> Receiver<CallResult> {
     let (queued, answer) = QueuedRequest::of(BucketRequest::CreateBucket(name(), policy.into()));
     queue.enqueue(queued).unwrap();
     answer
+}
+
+fn call(script: &str) -> (QueuedRequest, Receiver<CallResult>) {
+    let call =
+        ScriptCall::new(ScriptName::parse(script).unwrap(), Default::default(), Default::default());
+    QueuedRequest::of(BucketRequest::Run(call, Credential::NONE))
 }
 
 /// A turn that runs one request at a time, and sends its proposals only when it is told to.
@@ -178,14 +184,7 @@ async fn a_slow_script_belongs_to_the_slow_lane_until_it_has_been_quick_there() 
     let (queue, proposals) =
         (Arc::new(BucketQueue::new(BucketId(99))), Arc::new(TurnProposals::new(&executor)));
     executor.slow_scripts.note(queue.bucket, "long", NEVER);
-    let call = |script| {
-        let call = ScriptCall::new(
-            ScriptName::parse(script).unwrap(),
-            Default::default(),
-            Default::default(),
-        );
-        QueuedRequest::of(BucketRequest::Run(call, Credential::NONE)).0
-    };
+    let call = |script| call(script).0;
     for (lane, expected) in [(Lane::Fast, [false, true]), (Lane::Slow, [true, false])] {
         let own_lane = Rc::new(Cell::new(lane));
         let turn = Turn {
@@ -201,5 +200,37 @@ async fn a_slow_script_belongs_to_the_slow_lane_until_it_has_been_quick_there() 
         let stopwatch = Stopwatch::start(&proposals, &turn.lane, Duration::ZERO);
         (0..9).for_each(|_| turn.note_time(&call("marked"), &stopwatch));
         assert_eq!(executor.slow_scripts.contains(queue.bucket, "marked"), lane == Lane::Fast);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_of_the_other_lane_is_passed_on_or_rejected_but_never_left_behind() {
+    let (_node, real, _dir) = start().await;
+    // The lane, the script, and true if the slow lane is full; then the end of the turn, and true if the call is rejected.
+    for (lane, script, is_full, ended, is_rejected) in [
+        (Lane::Fast, "long", false, Ended::HandedOver, false),
+        (Lane::Fast, "long", true, Ended::Here, true),
+        (Lane::Slow, "short", false, Ended::Here, false),
+        (Lane::Slow, "short", true, Ended::Here, false),
+    ] {
+        let (executor, _) =
+            model::without_threads(&real, Arc::clone(&real.state), real.ready.clone());
+        let (queue, (queued, mut answer)) =
+            (Arc::new(BucketQueue::new(BucketId(99))), call(script));
+        executor.slow_scripts.note(queue.bucket, "long", NEVER);
+        while is_full && executor.pool.hand_over(Arc::new(BucketQueue::new(BucketId(1)))).is_ok() {}
+        queue.enqueue(queued).unwrap();
+        let (lane, proposals) =
+            (Rc::new(Cell::new(lane)), &Arc::new(TurnProposals::new(&executor)));
+        assert_eq!(
+            Turn { executor: &executor, queue: &queue, vm: &mut None, lane, proposals }.run(),
+            ended
+        );
+        let error = answer.try_recv().ok().map(|answer| answer.unwrap_err().error);
+        assert_eq!(
+            error.map(|error| matches!(error, Error::Overloaded(_))),
+            is_rejected.then_some(true)
+        );
+        assert!(ended == Ended::HandedOver || queue.end_turn().schedule != is_rejected);
     }
 }

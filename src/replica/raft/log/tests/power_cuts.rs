@@ -5,6 +5,7 @@ use futures::FutureExt;
 use kvdb_rows::mutant::{Mutant, PLANTED};
 
 use super::super::lossy_disk::LossyDisk;
+use super::super::shared::Step;
 use super::super::writer::Writer;
 use super::*;
 
@@ -115,5 +116,23 @@ fn a_new_log_opens_after_a_kill_and_then_a_power_cut() {
         disk.cut_power(&mut Rng::with_seed(case as u64));
         disk.stop_after(None);
         assert_eq!(open(&disk).unwrap().2, Model::default());
+    }
+}
+
+/// Nobody waits for the last batch of an orderly stop, but the note of the synced position names it.
+#[test]
+fn a_log_opens_after_an_orderly_stop_and_then_a_power_cut() {
+    for seed in 0..100 {
+        let disk = LossyDisk::default();
+        let (mut store, mut writer, _) = open(&disk).unwrap();
+        drop(start(&mut store, entries(0..3)).now_or_never());
+        writer.commit(writer.take().unwrap()).unwrap();
+        store.save_committed(Some(log_id(1, 2))).now_or_never().unwrap().unwrap();
+        writer.shared.begin_closing();
+        let Step::Write(batch) = writer.shared.next_step() else { panic!("no last batch") };
+        writer.commit(*batch).unwrap();
+        disk.cut_power(&mut Rng::with_seed(seed));
+        let (mut store, ..) = open(&disk).unwrap();
+        assert_eq!(store.read_committed().now_or_never().unwrap().unwrap(), Some(log_id(1, 2)));
     }
 }
