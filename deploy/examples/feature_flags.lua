@@ -9,8 +9,6 @@
 -- upload: ?readonly=true
 -- try: ?user=kim
 
-kvdb.strict()
-
 local user = kvdb.input({user = {"string", max = 100}}).user
 
 local function is_on(name, setting)

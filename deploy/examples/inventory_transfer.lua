@@ -6,8 +6,6 @@
 --
 -- try: ?from=west&to=east&items=%7B%22apple%22:1%7D
 
-kvdb.strict()
-
 local ITEMS = 100
 local NAME, COUNT = {"string", max = 100, pattern = "[%w_-]+"}, {"integer", min = 1, max = 1000000}
 

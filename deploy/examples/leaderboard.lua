@@ -10,8 +10,6 @@
 --
 -- try: ?action=submit&player=kim&score=42
 
-kvdb.strict()
-
 local scores = kvdb.index("scores")
 
 local function player()

@@ -6,8 +6,6 @@
 --
 -- try: ?action=start&user=kim
 
-kvdb.strict()
-
 local SECONDS = 30 * 60
 
 local function key()

@@ -8,8 +8,6 @@
 --
 -- try: ?action=add&item=apple&n=1
 
-kvdb.strict()
-
 local prefix = kvdb.scope.prefix .. "item:"
 
 local function key()

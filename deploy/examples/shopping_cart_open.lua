@@ -5,8 +5,6 @@
 --
 -- upload: ?run_as=owner
 
-kvdb.strict()
-
 local token = kvdb.access_token({
   prefix = "cart:" .. kvdb.uuid() .. ":",
   -- The token is valid for keys that begin with the prefix, and for one script.

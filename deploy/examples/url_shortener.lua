@@ -5,8 +5,6 @@
 --
 -- try: ?url=https://example.com/
 
-kvdb.strict()
-
 local LETTERS = "abcdefghijkmnpqrstuvwxyz23456789"
 
 local function follow(code)
