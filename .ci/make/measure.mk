@@ -49,6 +49,14 @@ bench-loop: setup ## Compare CPU time by thread and allocations with a baseline;
 	@if [ -n '$(SAVE)' ] || [ ! -e $(OPTIMIZED)/baseline ]; then cp $(OPTIMIZED)/kvdb $(OPTIMIZED)/baseline; echo 'saved this build as the default baseline'; fi
 	@$(PAIRED) --baseline $(or $(BASE),$(OPTIMIZED)/baseline) $(call comma_flag,LOADS,loads) $(call comma_flag,ROUNDS,rounds) $(call comma_flag,SECONDS,seconds)
 
+# The node is optimized too, because a client that waits longer wakes up with colder caches.
+.PHONY: bench-clients
+bench-clients: setup setup-bench-clients ## Compare the CPU time of the clients with 0.9 and with other clients, two minutes; BIN=path ROUNDS=n SECONDS=n
+	@$(if $(HAS_BIN),,.ci/optimized.sh --bin kvdb)
+	@cargo build --locked --release --package kvdb-client --example bench_driver
+	@exec env PYTHONPATH=cluster-tests/bench $(ISOLATED) $(KVDB_TOOLS)/clients/bin/python -m clients $(if $(HAS_BIN),$(RUN_BIN),$(OPTIMIZED)/kvdb) \
+		--rust $(CARGO_TARGET_DIR)/release/examples/bench_driver $(call comma_flag,ROUNDS,rounds) $(call comma_flag,SECONDS,seconds)
+
 .PHONY: bench-check
 bench-check: setup setup-valgrind ## Check that calls need no more instructions and allocations than before; P=script UPDATE=1 SHOW=script_transfer
 	@.ci/optimized.sh --bin kvdb --bin instructions
