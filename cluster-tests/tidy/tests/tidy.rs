@@ -337,7 +337,12 @@ fn every_file_is_compiled() {
         all_rust().into_iter().map(|source| (source.path.clone(), source)).collect();
     let is_root = |path: &str| {
         CRATES.iter().any(|(_, root)| path == *root)
-            || ["src/main.rs", "src/clients/rust/examples/driver/main.rs"].contains(&path)
+            || [
+                "src/main.rs",
+                "src/clients/rust/examples/driver/main.rs",
+                "src/clients/rust/examples/bench_driver.rs",
+            ]
+            .contains(&path)
             || [
                 "tests/cluster/main.rs",
                 "tidy/src/lib.rs",

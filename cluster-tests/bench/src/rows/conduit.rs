@@ -69,8 +69,8 @@ fn deploy(
         .and_then(|()| fs::write(&config, without_cache(&fs::read_to_string(&config)?) + cache))
         .map_err(|e| format!("copying the example: {e}"))?;
     create(testbed, ours, bucket, &[])?;
-    // The example is strict, and its records are loaded without a key.
-    command(ours, &["bucket", "change", bucket, "--strict", "--open-writes"])?;
+    // Its records are loaded without a key.
+    command(ours, &["bucket", "change", bucket, "--open-writes"])?;
     command(ours, &["push", bucket, &example.display().to_string(), "--yes"])?;
     insert(testbed, ours, bucket, 0..AUTHORS, user)?;
     insert(testbed, ours, bucket, 0..articles, article)
