@@ -5,7 +5,7 @@ use mlua::Lua;
 
 use super::host::Host;
 use super::luau::budget::OrMessage;
-use super::luau::results::{Use, has_use};
+use super::luau::results::{Use, Uses, find_uses};
 use super::outline::Location;
 
 impl Host {
@@ -45,25 +45,27 @@ impl Host {
     /// Returns true if the script uses the error that a function is about to return, or tests its other result.
     pub(super) fn looks_at_error(&self, lua: &Lua, function: &str) -> mlua::Result<bool> {
         let is_read = |used| used != Use::Returned;
+        let has_use = |position, counts: &dyn Fn(Use) -> bool| {
+            self.uses(lua, position, counts).map(|uses| uses == Uses::Some)
+        };
         let (error, other) = match function {
             // Its nil means a missing key, and `tonumber(kvdb.get(key))` wants only the value.
-            "get" => return self.has_use(lua, 2, |used| is_read(used) && used != Use::Expanded),
-            "set" | "delete" => return self.has_use(lua, 0, is_read),
+            "get" => return has_use(2, &|used| is_read(used) && used != Use::Expanded),
+            "set" | "delete" => return has_use(0, &is_read),
             "incr" => (0, 1),
             _ => (1, 0),
         };
-        Ok(self.has_use(lua, error, is_read)?
-            || self.has_use(lua, other, |used| used == Use::Test)?)
+        Ok(has_use(error, &is_read)? || has_use(other, &|used| used == Use::Test)?)
     }
 
-    /// Calls [`has_use`], and charges its work.
-    pub(super) fn has_use(
+    /// Calls [`find_uses`], and charges its work.
+    pub(super) fn uses(
         &self,
         lua: &Lua,
         position: usize,
         counts: impl Fn(Use) -> bool,
-    ) -> mlua::Result<bool> {
-        let (is_used, instructions) = has_use(lua, position, |used| {
+    ) -> mlua::Result<Uses> {
+        let (uses, instructions) = find_uses(lua, position, |used| {
             let Use::Global { line, constant } = used else { return Ok(counts(used)) };
             Ok(
                 match Location::running(self, lua)?
@@ -76,6 +78,6 @@ impl Host {
                 },
             )
         })?;
-        self.budget.charge(instructions).map(|()| is_used)
+        self.budget.charge(instructions).map(|()| uses)
     }
 }

@@ -9,7 +9,7 @@ use mlua::{Lua, Table, Value};
 use crate::script::arguments::lua_string;
 use crate::script::host::Host;
 use crate::script::luau::binding::function;
-use crate::script::luau::results::Use;
+use crate::script::luau::results::{Use, Uses};
 use crate::script::luau::stack::{raise, script_line};
 
 /// One of the two fields.
@@ -62,7 +62,7 @@ impl Continuation {
         fields: &Table,
         value: Bytes,
     ) -> mlua::Result<()> {
-        if !host.has_use(lua, 0, |used| used != Use::FirstItem && used != Use::Test)? {
+        if host.uses(lua, 0, |used| used != Use::FirstItem && used != Use::Test)? == Uses::None {
             return self.set(lua, fields, value);
         }
         fields.raw_set(true, lua_string(lua, &value)?)?;

@@ -546,13 +546,24 @@ local MISSPELLED = {
 	{ "minutes", "min" },
 	{ "second", "sec" },
 	{ "seconds", "sec" },
-	{ "time_zone", "timezone" },
-	{ "tz", "timezone" },
-	{ "zone", "timezone" },
 }
 
+local function zone_of(fields, argument)
+	local zone = rawget(fields, "timezone")
+	if zone ~= nil then
+		return zone
+	end
+	for name in next, fields do
+		local lower = type(name) == "string" and string.lower(name)
+		if lower and (lower == "tz" or lower == "zone" or raw_match(lower, "^ti?m.*zone$")) then
+			error(`os.time has no field '{name}': write 'timezone'`, 3)
+		end
+	end
+	return if type(argument) == "string" then argument else nil
+end
+
 -- Luau refuses times before 1970. So it gets a month in the years from 2000 to 2399, and the rest is added.
-function os.time(fields)
+function os.time(fields, named_zone)
 	if type(fields) ~= "table" then
 		return if fields == nil then seconds() else raw_time(fields)
 	end
@@ -570,7 +581,7 @@ function os.time(fields)
 		+ date_field(fields, "hour", 12) * 3600
 		+ date_field(fields, "min", 0) * 60
 		+ date_field(fields, "sec", 0)
-	local zone = rawget(fields, "timezone")
+	local zone = zone_of(fields, named_zone)
 	if zone ~= nil and type(zone) ~= "string" then
 		error("the field 'timezone' is an IANA name, such as \"Europe/Berlin\"", 2)
 	end

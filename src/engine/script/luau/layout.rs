@@ -280,7 +280,7 @@ impl Layout {
 }
 
 /// An instruction of a function that is on the stack. It must not outlive the running host function.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) struct Instruction(*const u32);
 
 impl Instruction {

@@ -5,6 +5,7 @@
 //! `Bytecode.h`.
 
 use std::collections::HashSet;
+use std::ops::RangeInclusive;
 
 use mlua::{Function, Lua};
 
@@ -46,24 +47,54 @@ struct Place {
     is_assigned: bool,
 }
 
-/// Returns true if the result at a position, from 0, has a use that `counts`. Also returns the instructions that were read.
-pub(in crate::script) fn has_use(
+/// The uses that a script makes of a result.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::script) enum Uses {
+    None,
+    /// A loop can make the call again before the result is used, so only its last result is.
+    AfterLoop,
+    Some,
+}
+
+/// Finds the uses that `counts` accepts of the result at a position, from 0. Also returns the instructions that were read.
+pub(in crate::script) fn find_uses(
     lua: &Lua,
     position: usize,
     counts: impl Fn(Use) -> mlua::Result<bool>,
-) -> mlua::Result<(bool, usize)> {
-    let mut walk = Walk { lua, open: Vec::new(), seen: HashSet::new() };
-    let mut is_found = walk.deliver(1, position, true).map_or(Ok(false), &counts)?;
-    while !is_found && let Some(place) = walk.open.pop() {
-        is_found = walk.step(place).map_or(Ok(false), &counts)?;
+) -> mlua::Result<(Uses, usize)> {
+    let mut walk = Walk { lua, open: Vec::new(), seen: HashSet::new(), loops: Vec::new() };
+    if walk.deliver(1, position, true).map_or(Ok(false), &counts)? {
+        return Ok((Uses::Some, 0));
     }
-    Ok((is_found, walk.seen.len()))
+    let mut users = Vec::new();
+    while let Some(place) = walk.open.pop() {
+        let (open, loops) = (walk.open.len(), walk.loops.len());
+        if walk.step(place).map_or(Ok(false), &counts)? {
+            // A path ends at its first use.
+            for later in walk.open.drain(open..) {
+                walk.seen.remove(&later);
+            }
+            walk.loops.truncate(loops);
+            users.push(place);
+        }
+    }
+    let is_used_within = |(level, body): &(usize, RangeInclusive<Instruction>)| {
+        users.iter().any(|own| own.level < *level || own.level == *level && body.contains(&own.at))
+    };
+    let uses = match walk.loops.iter().all(is_used_within) {
+        _ if users.is_empty() => Uses::None,
+        true => Uses::Some,
+        false => Uses::AfterLoop,
+    };
+    Ok((uses, walk.seen.len()))
 }
 
 struct Walk<'l> {
     lua: &'l Lua,
     open: Vec<Place>,
     seen: HashSet<Place>,
+    /// The level and the body of each loop that can repeat the call while its result is unused.
+    loops: Vec<(usize, RangeInclusive<Instruction>)>,
 }
 
 impl Walk<'_> {
@@ -170,6 +201,12 @@ impl Walk<'_> {
             .then_some(next)
             .into_iter()
             .chain(distance.map(|words| place.at.after(1 + words)));
+        let body = distance.map(|words| place.at.after(1 + words)..=place.at).filter(|body| {
+            !body.is_empty()
+                && Instruction::pending_call(self.lua, place.level)
+                    .is_some_and(|call| body.contains(&call))
+        });
+        self.loops.extend(body.filter(|_| !overwrites).map(|body| (place.level, body)));
         // Any other instruction on that register may change it.
         let success =
             place.success.filter(|own| *own != a || matches!(operation, JUMP_IF | JUMP_IF_NOT));

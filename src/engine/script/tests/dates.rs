@@ -20,6 +20,10 @@ fn dates_are_local_to_a_zone() {
             "2027-01-31 15:00",
         ),
         ("os.time(os.date('*t', 1800000000, 'Asia/Tokyo'))", "1800000000"),
+        (
+            "os.time({year = 2027, month = 2, day = 1, hour = 0, shipping_zone = 'EU'}, 'Europe/Berlin')",
+            "1801436400",
+        ),
         ("os.date('*t', 1814400000, 'Europe/Berlin').isdst", "true"),
         ("os.date('%F', kvdb.get('time'))", "2027-01-15"),
         // The clocks skip the first of these times, and repeat the second.
@@ -44,6 +48,9 @@ fn an_argument_that_would_be_ignored_is_an_error() {
         ("os.date('%F', 1e12)", "milliseconds"),
         ("os.time({year = 2027, month = 1, day = 1, timezone = 'Tokyo'})", "IANA"),
         ("os.time({year = 2027, month = 1, day = 1, tz = 'Asia/Tokyo'})", "'timezone'"),
+        ("os.time({year = 2027, month = 1, day = 1, timeZone = 'Asia/Tokyo'})", "'timezone'"),
+        ("os.time({year = 2027, month = 1, day = 1, timzone = 'Asia/Tokyo'})", "'timezone'"),
+        ("os.time({year = 2027, month = 1, day = 1}, 'Tokyo')", "IANA"),
         ("os.time({year = 2027, month = 1, day = 1, second = 5})", "'sec'"),
     ] {
         assert!(world().fails(code).contains(text), "{code}");

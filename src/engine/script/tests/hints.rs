@@ -42,7 +42,7 @@ fn what_does_not_exist_is_named_with_what_there_is() {
         assert!(caught.starts_with("falsetest:2: ") && caught.contains(hint), "{source}: {caught}");
     }
     // More than one could be meant.
-    let message = world().fails("one(two(3))");
+    let message = world().fails("local one, two one(two(3))");
     assert_eq!(message, "script `test` line 1: attempt to call a nil value");
     // A module is another source.
     let message = world().script("m", "\n\nkvdb.gett('a')").fails("require('m')");

@@ -57,6 +57,8 @@ const MISTAKES: &[(&str, &str)] = &[
     ("local u = kvdb.get('u') if u.banned then end", "kvdb.get('u'): `kvdb.get` returns a string"),
     ("local n = kvdb.incr('n') if n == 1 then end", "kvdb.incr('n'): the first result"),
     ("local ok, err = kvdb.set('k', 1)", "kvdb.set('k', 1): the first result of a write"),
+    ("assert(kvdb.incr('n'))", "kvdb.incr('n'): the first result of a write"),
+    ("assert(kvdb.set('k', 1), 'no')", "kvdb.set('k', 1): the first result of a write"),
     ("print(9007199254740993)", "9007199254740993: a plain number"),
     ("print(-0x7FFF_FFFF_FFFF_FFFF)", "0x7FFF_FFFF_FFFF_FFFF: a plain number"),
     ("kvdb.incr('n', nil, {ttl = 5})", "kvdb.incr('n', nil, {ttl = 5}): the amount"),

@@ -12,6 +12,24 @@ type Pair = (&'static str, u16, &'static str, &'static str);
 /// The twins of these handle a rejection, which triggers and private scripts do not allow.
 const IGNORED_ERRORS: &[Pair] = &[
     (
+        "local err for _, key in {'text', 'n'} do err = kvdb.incr(key) end if err then error(err) end",
+        400,
+        "`kvdb.incr`",
+        "local err for _, key in {'text', 'n'} do err = kvdb.incr(key) if err then break end end assert(err)",
+    ),
+    (
+        "local function add(key) return kvdb.incr(key) end local err, at = nil, 0 while at < 2 do at += 1 err = add(at == 1 and 'text' or 'n') end assert(not err)",
+        400,
+        "`kvdb.incr`",
+        "local err for _, key in {'text', 'n'} do err = err or kvdb.incr(key) end assert(err)",
+    ),
+    (
+        "for _ = 1, 2 do local err for _, key in {'text', 'n'} do err = kvdb.incr(key) end assert(not err) end",
+        400,
+        "`kvdb.incr`",
+        "for at = 1, 2 do local err = kvdb.incr('text') for _ = 1, 2 do at += 1 end if at > 9 and err then error() end end",
+    ),
+    (
         "_, n = kvdb.incr('text') kvdb.print(n)",
         400,
         "`kvdb.incr`",

@@ -176,11 +176,16 @@ impl Code<'_> {
             _ => return None,
         };
         let names = assigned_names(before, after);
+        let is_asserted = matches!(
+            (before, after),
+            ([.., (_, Word("assert")), (_, Sign("("))], [(_, Sign(")" | ",")), ..])
+        );
         let message = match (name, names.as_slice()) {
             _ if matches!(after, [(_, Sign("=" | "~")), _, (_, Word("nil")), ..]) => return None,
             ("set" | "delete" | "incr", ["ok" | "success" | "done" | "acquired", ..]) if is_raw => {
                 WRITE
             }
+            ("set" | "delete" | "incr", _) if is_raw && is_asserted => WRITE,
             ("incr", _) if is_compared_with_number(&names, after) => INCR,
             ("get", _) if is_raw && has_field_read(before, after) => FIELD,
             _ => return None,
