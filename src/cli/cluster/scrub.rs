@@ -68,8 +68,8 @@ pub(crate) async fn check(client: &Client) -> Result<(), CliError> {
             )))
         }
         Some(_) => Err(CliError::Other(
-            "the data is damaged or differs, and no sound majority agrees: the nodes' logs say where. Run `kvdb backup create` \
-             before you restart any node, and see docs/guides/recovery.md".to_owned(),
+            "the data is damaged or differs, and no sound majority agrees: the nodes' logs say where. Before you restart any node, stop the \
+             clients and run `kvdb backup create` with a new store. See docs/guides/recovery.md".to_owned(),
         )),
     }
 }
