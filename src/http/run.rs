@@ -105,8 +105,9 @@ async fn run(
 /// Rejects a part of a body, as a resumed upload sends it: it would replace the whole. A script sees the header, and decides itself.
 fn check_whole<'e>(head: &RequestHead, endpoint: &'e Endpoint) -> Result<&'e Endpoint> {
     let is_whole = |range: &str| {
-        let (last, length) = range.strip_prefix("bytes 0-")?.split_once('/')?;
-        (last.parse::<i64>().ok()?.checked_add(1)? == length.parse::<i64>().ok()?).then_some(())
+        let (part, length) = range.rsplit_once([' ', '='])?.1.split_once('/')?;
+        let last = length.parse::<u64>().ok()?.checked_sub(1);
+        last.is_none_or(|last| part == format!("0-{last}")).then_some(())
     };
     let takes_body = !endpoint.body.is_empty() && endpoint.others != Others::Passed;
     match takes_body.then(|| head.headers.get(CONTENT_RANGE)).flatten() {

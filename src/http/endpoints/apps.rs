@@ -67,7 +67,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         body: &[media(JSON, "AppPush", schema::nullable::<AppPush>)],
         limit: BodyLimit::fixed("a push", PUSH_BYTES_MAX),
         returns: &[json::<Pushed>("Pushed")],
-        headers: &["ETag"],
+        headers: &["ETag", "X-Kvdb-Warning"],
         errors: &[PreconditionFailed, IndexNotReady],
         audit: Some("push an app"),
         handler: |server, head, body| push::push(server, head, body).boxed(),

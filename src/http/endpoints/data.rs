@@ -214,6 +214,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
             media(JSON, "PolicyChange", schema::nullable::<api::PolicyChange>),
         ],
         audit: Some("change a policy"),
+        headers: &["X-Kvdb-Warning"],
         metric: "bucket",
         advice: buckets::POLICY_ADVICE,
         handler: |server, head, body| buckets::change_policy(server, head, body).boxed(),

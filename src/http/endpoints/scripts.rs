@@ -126,7 +126,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         body: &[TEXT, BINARY],
         limit: SOURCE_LIMIT,
         returns: &[TEXT],
-        headers: &["ETag"],
+        headers: &["ETag", "X-Kvdb-Warning"],
         errors: &[PreconditionFailed],
         audit: Some("upload a script"),
         handler: |server, head, body| scripts::upload(server, head, body).boxed(),

@@ -79,6 +79,8 @@ async fn a_new_bucket_is_open_only_without_keys_or_on_request() {
             let reads = flags[1].unwrap_or(writes && !has_read);
             let is_contradiction = (writes && has_write) || (reads && has_read);
             let expected = match &secret {
+                // Asking only for open reads must not open writes too.
+                None if keys == [None, None] && flags == [None, Some(true)] => None,
                 None if keys == [None, None] && !flags.contains(&Some(false)) => Some([true, true]),
                 _ if is_contradiction => None,
                 None => ((writes || has_write) && (reads || has_read)).then_some([writes, reads]),
