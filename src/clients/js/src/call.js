@@ -6,6 +6,7 @@ import { sleep, stopwatch } from "./time.js";
 import { KvdbResponse } from "./values.js";
 
 /** @typedef {import("./errors.js").Applied} Applied */
+/** @typedef {import("./exchange.js").Head} Head */
 
 /**
  * @typedef {object} RequestOptions
@@ -60,7 +61,7 @@ export class Call {
   #nodes;
   #request;
   #traits;
-  /** @type {Headers} */
+  /** @type {Map<string, string>} */
   #headers;
   #writes;
   /** Seconds for which the server is asked to keep the response; 0 without an idempotency key. */
@@ -257,20 +258,20 @@ export class Call {
    */
   async #reachLeader(body, moreQuery) {
     const { method } = this.#request;
-    const headers = new Headers(this.#headers);
+    const headers = new Map(this.#headers);
     this.#retention = Math.min(this.#retention, this.#nodes.retentionMax);
     if (this.#retention) headers.set("x-kvdb-idempotency-ttl", String(this.#retention));
-    /** @type {RequestInit} */
-    const init = { method, headers, body: /** @type {BodyInit | undefined} */ (body), redirect: "manual" };
+    /** @type {import("./exchange.js").Outgoing} */
+    const outgoing = { method, headers, body, redirect: "manual" };
     let url = this.aim(moreQuery);
     let node = this.#url;
     for (let hops = 0; hops <= REDIRECTS_MAX; hops++) {
-      const { exchange, response } = await this.#send(node, url, init, body?.length ?? 0);
+      const { exchange, response } = await this.#send(node, url, outgoing);
       if (response.type === "opaqueredirect") {
         // Browsers hide a redirect's target. A batch is redirected only to the leader, so they may follow that.
         this.#hidden = !this.#traits.lineKeys;
         if (this.#hidden) throw hiddenRedirect();
-        init.redirect = "follow";
+        outgoing.redirect = "follow";
       } else if (response.status === 307 && response.headers.get("x-kvdb-applied") === "no") {
         url = leaderLocation(url, response);
         // The ticket in the location replaces the key.
@@ -278,7 +279,7 @@ export class Call {
         const leader = this.#nodes.prefer(url);
         [this.#url, node] = [leader ?? this.#url, leader ?? new URL(url).origin];
       } else {
-        if (response.redirected) this.#url = this.#nodes.prefer(response.url) ?? this.#url;
+        if (response.redirected) this.#url = this.#nodes.prefer(response.url ?? url) ?? this.#url;
         return { exchange, response, node };
       }
     }
@@ -315,19 +316,18 @@ export class Call {
   /**
    * @param {string} node
    * @param {string} url
-   * @param {RequestInit} init
-   * @param {number} size
+   * @param {import("./exchange.js").Outgoing} outgoing
    */
-  async #send(node, url, init, size) {
+  async #send(node, url, outgoing) {
     this.close();
     this.#attempt = "no";
     this.#checkSignal();
     if (this.#remaining <= 0) throw new Failure("timeout", "the deadline passed before the request was sent");
-    const exchange = (this.#exchange = new Exchange(url, this.#request.signal));
+    const exchange = (this.#exchange = new Exchange(url, this.#nodes.fetch, this.#request.signal));
     if (this.#writes) this.#attempt = "unknown";
-    const stopMonitor = this.#startMonitor(node, exchange, size);
+    const stopMonitor = this.#startMonitor(node, exchange, outgoing.body?.length ?? 0);
     const timeout = this.#timeout + (this.#traits.wait ?? 0);
-    const response = await exchange.send(this.#nodes.fetch, init, timeout).finally(stopMonitor);
+    const response = await exchange.send(outgoing, timeout).finally(stopMonitor);
     const applied = response.headers.get("x-kvdb-applied");
     if (applied === "yes" || applied === "no") this.#attempt = applied;
     return { exchange, response };
@@ -335,16 +335,16 @@ export class Call {
 
   /**
    * @param {Exchange} exchange
-   * @param {Response} response
+   * @param {Head} response
    */
   async #read(exchange, { status, headers }) {
     return new KvdbResponse(status, headers, await exchange.bytes(this.#timeout), this.#combined(this.#attempt));
   }
 
-  /** @param {Response} response */
-  #succeeded({ ok, status, headers }) {
+  /** @param {Head} response */
+  #succeeded({ status, headers }) {
     const expected = this.#writes ? "x-kvdb-applied" : this.#traits.expect;
-    const accepted = ok || status === 304 || (status < 400 && this.#attempt === "yes");
+    const accepted = (status >= 200 && status < 300) || status === 304 || (status < 400 && this.#attempt === "yes");
     return accepted && (!expected || headers.has(expected));
   }
 
@@ -379,7 +379,7 @@ export class Call {
 
 /**
  * @param {string} from
- * @param {Response} response
+ * @param {Head} response
  */
 function leaderLocation(from, response) {
   const location = response.headers.get("location") ?? "";

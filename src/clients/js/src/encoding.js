@@ -100,15 +100,23 @@ export function encodeQuery(query) {
     .join("&");
 }
 
-/** @param {Record<string, string | undefined>[]} layers */
+/**
+ * Returns the headers with names in lower case. A later layer replaces an earlier one's.
+ * @param {Record<string, string | undefined>[]} layers
+ */
 export function mergeHeaders(...layers) {
-  const headers = new Headers();
-  for (const [name, value] of layers.flatMap(Object.entries)) {
-    if (value === undefined) continue;
-    if (!/^[\w!#$%&'*+.^`|~-]+$/.test(name) || /[^\t -~\x80-\xff]/.test(value)) {
-      throw new KvdbError("invalid", "the key or a header contains a character that HTTP does not allow");
+  /** @type {Map<string, string>} */
+  const headers = new Map();
+  for (const layer of layers) {
+    for (const name of Object.keys(layer)) {
+      const value = layer[name];
+      if (value === undefined) continue;
+      if (!/^[\w!#$%&'*+.^`|~-]+$/.test(name) || /[^\t -~\x80-\xff]/.test(value)) {
+        throw new KvdbError("invalid", "the key or a header contains a character that HTTP does not allow");
+      }
+      // Not `trim`, which would take the byte 0xA0 off a key in UTF-8.
+      headers.set(name.toLowerCase(), String(value).replace(/^[\t ]+|[\t ]+$/g, ""));
     }
-    headers.set(name, value);
   }
   return headers;
 }

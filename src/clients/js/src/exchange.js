@@ -1,6 +1,20 @@
+import { DispatchTransfer, globalDispatcher } from "./dispatch.js";
 import { toText } from "./encoding.js";
 import { Failure } from "./errors.js";
+import { FetchTransfer } from "./fetch.js";
 import { onAbort, shareEventLoop, startTimer } from "./time.js";
+
+/** @typedef {{url: string, origin: string, path: string}} Target `path` includes the query. */
+/** @typedef {"manual" | "follow"} Redirect Only browsers have to follow one themselves. */
+/** @typedef {{method: string, headers: Map<string, string>, body?: Uint8Array, redirect: Redirect}} Outgoing */
+/** @typedef {{status: number, headers: Headers, type?: string, redirected?: boolean, url?: string}} Head */
+
+/**
+ * @typedef {object} Transfer Moves the bytes of one request and its response. An error's `cause` has Node's `code`.
+ * @property {(target: Target, request: Outgoing) => Promise<Head>} send
+ * @property {() => Promise<Uint8Array | undefined>} read Returns undefined at the end of the body.
+ * @property {() => void} abort Makes the current and every later wait fail.
+ */
 
 /** Maximum bytes of a buffered response, line or watch event. */
 export const BUFFER_MAX = 256 << 20;
@@ -23,11 +37,15 @@ export function checkSize(bytes) {
 
 /** One HTTP request and its response. Each wait for the network has a timeout. */
 export class Exchange {
-  #controller = new AbortController();
-  #abort = () => this.#controller.abort();
+  /** @type {Transfer} */
+  #transfer;
+  #abort = () => {
+    if (this.#aborted) return;
+    this.#aborted = true;
+    this.#transfer.abort();
+  };
   #unsubscribe;
-  /** @type {ReadableStreamDefaultReader<Uint8Array> | undefined} */
-  #reader;
+  #aborted = false;
   #finished = false;
   /** The response's `Content-Type`. */
   contentType = "";
@@ -36,11 +54,16 @@ export class Exchange {
 
   /**
    * @param {string} url
+   * @param {import("./nodes.js").ClientOptions["fetch"]} custom
    * @param {AbortSignal} [signal]
    */
-  constructor(url, signal) {
+  constructor(url, custom, signal) {
+    const { origin, pathname, search } = new URL(url);
     this.url = url;
-    this.origin = new URL(url).origin;
+    this.origin = origin;
+    this.path = pathname + search;
+    const dispatcher = custom ? undefined : globalDispatcher();
+    this.#transfer = dispatcher ? new DispatchTransfer(dispatcher) : new FetchTransfer(custom ?? fetch);
     this.#unsubscribe = onAbort(signal, this.#abort);
     OPEN?.add(this);
   }
@@ -53,34 +76,28 @@ export class Exchange {
   }
 
   /**
-   * @param {import("./nodes.js").ClientOptions["fetch"]} custom
-   * @param {RequestInit} init
+   * @param {Outgoing} request
    * @param {number} timeout
    */
-  async send(custom, init, timeout) {
-    const start = () => (custom ?? fetch)(this.url, { ...init, signal: this.#controller.signal });
-    const response = await this.#wait(start, timeout);
-    this.contentType = response.headers.get("content-type") ?? "";
-    this.#reader = response.body?.getReader();
-    return response;
+  async send(request, timeout) {
+    const head = await this.#wait(this.#transfer.send(this, request), timeout);
+    this.contentType = head.headers.get("content-type") ?? "";
+    return head;
   }
 
   /** @param {number} timeout */
-  async *#chunks(timeout) {
-    const reader = this.#reader;
-    while (reader) {
-      const { done, value } = await this.#wait(() => reader.read(), timeout).finally(this.monitorRead?.());
-      if (done) break;
-      yield value;
-    }
-    this.#finished = true;
+  async #read(timeout) {
+    const stopMonitor = this.monitorRead?.();
+    const chunk = await this.#wait(this.#transfer.read(), timeout, stopMonitor);
+    this.#finished = !chunk;
+    return chunk;
   }
 
   /** @param {number} timeout */
   async bytes(timeout) {
     const chunks = [];
     let size = 0;
-    for await (const chunk of this.#chunks(timeout)) {
+    for (let chunk; (chunk = await this.#read(timeout)); ) {
       checkSize((size += chunk.length));
       chunks.push(chunk);
     }
@@ -96,7 +113,7 @@ export class Exchange {
     /** @type {Uint8Array[]} */
     let parts = [];
     let size = 0;
-    for await (let chunk of this.#chunks(timeout)) {
+    for (let chunk; (chunk = await this.#read(timeout)); ) {
       for (let end; (end = chunk.indexOf(10)) >= 0; chunk = chunk.subarray(end + 1)) {
         yield toText(concat([...parts, chunk.subarray(0, end)], size + end));
         [parts, size] = [[], 0];
@@ -115,18 +132,20 @@ export class Exchange {
 
   /**
    * @template T
-   * @param {() => Promise<T>} start
+   * @param {Promise<T>} pending
    * @param {number} timeout
+   * @param {() => void} [onEnd]
    */
-  async #wait(start, timeout) {
+  async #wait(pending, timeout, onEnd) {
     const timer = startTimer(this.#abort, timeout);
     try {
-      return await start();
+      return await pending;
     } catch (error) {
-      if (this.#controller.signal.aborted) throw new Failure("timeout", `${this.origin} did not respond in time`);
+      if (this.#aborted) throw new Failure("timeout", `${this.origin} did not respond in time`);
       throw networkFailure(this.origin, error);
     } finally {
       clearTimeout(timer);
+      onEnd?.();
     }
   }
 }

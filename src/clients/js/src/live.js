@@ -95,7 +95,7 @@ export async function* live(nodes, request, { headers, idle = 25_000, transport,
 /**
  * Returns a function that tells whether to try a WebSocket for a URL.
  * @param {import("./nodes.js").Nodes} nodes
- * @param {Headers} headers
+ * @param {Map<string, string>} headers
  * @param {LiveOptions["transport"]} transport
  * @returns {(url: string) => boolean}
  */
@@ -130,7 +130,7 @@ function isHttp1(url) {
  * @param {AbortSignal} [signal]
  */
 async function* preferSocket(call, url, read, timeout, idle, signal) {
-  const authorization = call.headers.get("authorization");
+  const authorization = call.headers.get("authorization") ?? null;
   let socket = new Socket(url, authorization, signal);
   try {
     if (await socket.opensWithin(timeout)) return yield* socket.messages(idle);
