@@ -8,7 +8,7 @@ import { holdKey, holdLock } from "./leases.js";
 import { live } from "./live.js";
 import { decodeTransaction, encodeOperation, onlyReads } from "./operations.js";
 import { checkOperations, checkOptions, checkParams } from "./options.js";
-import { pages } from "./pages.js";
+import { listPages } from "./pages.js";
 import { readQuery, toFields } from "./params.js";
 import { beginScript, endScript, refusalOf } from "./receipts.js";
 import { decodeTokens, tokenForm, tokenPath } from "./tokens.js";
@@ -34,7 +34,7 @@ import { watch } from "./watch.js";
  * @property {Key} [end] Exclusive.
  * @property {boolean} [reverse]
  * @property {number} [limit] Maximum number of keys in all.
- * @property {number} [pageSize] Keys per request. Default: 1,000, or 100 with values.
+ * @property {number} [pageSize] Keys per request. Default: 1,000, or 100 with values, and then about 1 MiB.
  */
 
 const FORM = "application/x-www-form-urlencoded";
@@ -127,7 +127,7 @@ export class Bucket {
    */
   list(options = {}) {
     checkOptions("list", options);
-    return pages((request) => this.#call("/", request), true, decodePair, options);
+    return listPages((request, traits) => this.#call("/", request, traits), true, decodePair, options);
   }
 
   /**
@@ -136,7 +136,7 @@ export class Bucket {
    */
   keys(options = {}) {
     checkOptions("keys", options);
-    return pages((request) => this.#call("/", request), false, decodeItem, options);
+    return listPages((request, traits) => this.#call("/", request, traits), false, decodeItem, options);
   }
 
   /**

@@ -27,6 +27,7 @@ import { KvdbResponse } from "./values.js";
  * @property {number} [deadline] Replaces the client's.
  * @property {number} [timeout] Shortens the client's.
  * @property {number} [wait] For how long the server may hold the request back. It adds to the timeout and the deadline.
+ * @property {number} [bytesMax] Lowers the size at which a response is `too_large`.
  * @property {boolean} [readOnly] True if the request writes nothing, or is safe to repeat without an idempotency key.
  * @property {boolean} [script] True if any status that a script sets is a result.
  * @property {"generated" | "supplied"} [lineKeys] For a batch: the origin of the idempotency keys in its body.
@@ -338,7 +339,8 @@ export class Call {
    * @param {Head} response
    */
   async #read(exchange, { status, headers }) {
-    return new KvdbResponse(status, headers, await exchange.bytes(this.#timeout), this.#combined(this.#attempt));
+    const body = await exchange.bytes(this.#timeout, this.#traits.bytesMax);
+    return new KvdbResponse(status, headers, body, this.#combined(this.#attempt));
   }
 
   /** @param {Head} response */

@@ -3,8 +3,9 @@ import { Call, GRACE_MS } from "./call.js";
 import { decodeField, errorText, parseJson, parseWire, percentEncode, toBytes, toText } from "./encoding.js";
 import { KvdbError } from "./errors.js";
 import { checkOptions } from "./options.js";
+import { pages } from "./pages.js";
 import { noteSettled } from "./receipts.js";
-import { patience, shareEventLoop, stopwatch } from "./time.js";
+import { patience, stopwatch } from "./time.js";
 import { work } from "./worker.js";
 
 /** @typedef {import("./bucket.js").Abortable} Abortable */
@@ -43,6 +44,8 @@ const STOPPABLE_WAIT_MAX = 2;
 const JOB_TTL_DEFAULT = 30;
 /** The client does not see the end of a receipt that a script acknowledges. */
 const JOB_TTLS_MAX = 10_000;
+/** The most dead letters that a node puts into a page. */
+const DEAD_PAGE_MAX = 1000;
 
 /**
  * @param {import("./nodes.js").Nodes} nodes
@@ -156,6 +159,15 @@ function fieldsOf(response) {
   return parseWire(response.text());
 }
 
+/**
+ * @param {KvdbResponse} response
+ * @returns {{items: DeadLetter[], cursor?: string}}
+ */
+function decodeDeadLetters(response) {
+  const { jobs, cursor } = fieldsOf(response);
+  return { items: Array.from(jobs, (fields) => new DeadLetter(fields)), cursor };
+}
+
 /** @param {KvdbResponse} response */
 function decodeTake(response) {
   const fields = response.status === 204 ? null : fieldsOf(response);
@@ -233,12 +245,11 @@ export class Queue {
    */
   async *deadLetters(options = {}) {
     checkOptions("queue.deadLetters", options);
-    for await (const { jobs } of this.#pages("/dead", { ...options, method: "GET" })) {
-      for (const fields of jobs) {
-        yield new DeadLetter(fields);
-        await shareEventLoop();
-      }
-    }
+    yield* pages(
+      (query, traits) => this.#call("/dead", { ...options, method: "GET", query }, { ...traits, expect: undefined }),
+      decodeDeadLetters,
+      { most: DEAD_PAGE_MAX },
+    );
   }
 
   /**
@@ -260,21 +271,13 @@ export class Queue {
   async redriveAll(options = {}) {
     checkOptions("queue.redriveAll", options);
     let total = 0;
-    for await (const { redriven } of this.#pages("/redrive", options)) total += Number(redriven);
-    return total;
-  }
-
-  /**
-   * @param {string} path
-   * @param {Abortable & {method?: string}} request
-   */
-  async *#pages(path, request) {
     /** @type {import("./encoding.js").Json} */
     let page = {};
     do {
-      const call = this.#call(path, { ...request, query: { cursor: page.cursor } }, { expect: undefined });
-      yield (page = await call.complete(fieldsOf));
+      page = await this.#call("/redrive", { ...options, query: { cursor: page.cursor } }).complete(fieldsOf);
+      total += Number(page.redriven);
     } while (page.cursor);
+    return total;
   }
 
   /**

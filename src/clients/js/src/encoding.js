@@ -176,11 +176,21 @@ export function parseJson(text) {
 export function parseWire(text) {
   try {
     // First as it is, because the pattern takes quadratic time on a string that was cut off.
-    JSON.parse(text);
+    const plain = JSON.parse(text);
+    if (!hasNumber(plain)) return plain;
     return JSON.parse(text.replace(STRING_OR_NUMBER, (token) => (token[0] === '"' ? token : `"${token}"`)));
   } catch {
     throw new Failure("unexpected_response", "the response is not complete JSON: check any proxy");
   }
+}
+
+/**
+ * @param {unknown} value
+ * @returns {boolean}
+ */
+function hasNumber(value) {
+  if (typeof value !== "object" || value === null) return typeof value === "number";
+  return (Array.isArray(value) ? value : Object.values(value)).some(hasNumber);
 }
 
 /** Not `randomUUID`, which pages served without TLS lack. */

@@ -29,9 +29,9 @@ const BROWSER_CONNECTIONS = 6;
 const OPEN = "document" in globalThis || "importScripts" in globalThis ? new Set() : undefined;
 
 /** @param {number} bytes */
-export function checkSize(bytes) {
-  if (bytes <= BUFFER_MAX) return;
-  const message = `the response exceeds ${BUFFER_MAX >> 20} MiB: use a longer prefix or a smaller page`;
+export function checkSize(bytes, max = BUFFER_MAX) {
+  if (bytes <= max) return;
+  const message = `the response exceeds ${max >> 20} MiB: use a longer prefix or a smaller page`;
   throw new Failure("too_large", message, { retry: "never" });
 }
 
@@ -93,12 +93,15 @@ export class Exchange {
     return chunk;
   }
 
-  /** @param {number} timeout */
-  async bytes(timeout) {
+  /**
+   * @param {number} timeout
+   * @param {number} [max]
+   */
+  async bytes(timeout, max) {
     const chunks = [];
     let size = 0;
     for (let chunk; (chunk = await this.#read(timeout)); ) {
-      checkSize((size += chunk.length));
+      checkSize((size += chunk.length), max);
       chunks.push(chunk);
     }
     return concat(chunks, size);

@@ -2,7 +2,7 @@ import { Call } from "./call.js";
 import { parseNumber, percentDecode, toBytes } from "./encoding.js";
 import { KvdbError, nullIfMissing } from "./errors.js";
 import { checkOptions } from "./options.js";
-import { pages, readPage } from "./pages.js";
+import { decodePage, listPages } from "./pages.js";
 import { Entry, decodeItem, decodePair, versionOf } from "./values.js";
 
 /** JSON's null in a query, which also matches a missing field. `null` is rejected: it is often a missing input. */
@@ -28,6 +28,8 @@ export class Index {
   #nodes;
   #path;
   #key;
+  /** @type {Parameters<typeof listPages>[0]} */
+  #callKeys = (request, traits) => this.#call("keys", request, traits);
 
   /**
    * @param {import("./nodes.js").Nodes} nodes
@@ -53,7 +55,7 @@ export class Index {
    */
   list(values, options = {}) {
     checkOptions("index.list", options);
-    return pages((request) => this.#call("keys", request), true, decodePair, encodeMatch(values, options));
+    return listPages(this.#callKeys, true, decodePair, encodeMatch(values, options));
   }
 
   /**
@@ -63,7 +65,7 @@ export class Index {
    */
   keys(values, options = {}) {
     checkOptions("index.keys", options);
-    return pages((request) => this.#call("keys", request), false, decodeItem, encodeMatch(values, options));
+    return listPages(this.#callKeys, false, decodeItem, encodeMatch(values, options));
   }
 
   /**
@@ -75,7 +77,7 @@ export class Index {
   async page(values, options = {}) {
     checkOptions("index.page", options);
     const request = toRequest(values, options, { values: true, cursor: options.cursor ?? undefined });
-    const { items, cursor } = await readPage(this.#call("keys", request), decodePair);
+    const { items, cursor } = await this.#call("keys", request).complete((page) => decodePage(page, decodePair));
     return { entries: items, cursor };
   }
 
@@ -86,7 +88,8 @@ export class Index {
    */
   async get(values, options = {}) {
     checkOptions("index.get", options);
-    const entry = this.#call("record", toRequest(values, options), "x-kvdb-key").complete(({ body, headers }) => {
+    const call = this.#call("record", toRequest(values, options), { expect: "x-kvdb-key" });
+    const entry = call.complete(({ body, headers }) => {
       const key = percentDecode(headers.get("x-kvdb-key") ?? "");
       return /** @type {VersionedEntry} */ (new Entry(key, body, { version: versionOf(headers) }));
     });
@@ -118,9 +121,11 @@ export class Index {
   /**
    * @param {string} endpoint
    * @param {Partial<import("./call.js").RequestOptions>} request
+   * @param {import("./call.js").Traits} [traits]
    */
-  #call(endpoint, request, expect = "x-kvdb-revision") {
-    return new Call(this.#nodes, { ...request, path: `${this.#path}/${endpoint}`, key: this.#key }, { expect });
+  #call(endpoint, request, traits) {
+    const path = `${this.#path}/${endpoint}`;
+    return new Call(this.#nodes, { ...request, path, key: this.#key }, { expect: "x-kvdb-revision", ...traits });
   }
 }
 

@@ -77,6 +77,7 @@ export function decodeEntry(key, fields) {
  * @returns {Key}
  */
 export function decodeItem(item) {
+  if (typeof item === "string") return item;
   return decodeField(item, "key") ?? decodeField(item, "value") ?? item;
 }
 
