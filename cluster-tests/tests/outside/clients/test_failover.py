@@ -13,8 +13,8 @@ COUNTERS = ["javascript", "python"]
 SHARES = {
     "node": ("javascript", 2400, 50),
     "chromium": ("javascript", 100, 1),
-    "sync": ("python", 2300, 20),
-    "async": ("python", 200, 2),
+    "sync": ("python", 1300, 10),
+    "async": ("python", 1200, 10),
 }
 
 

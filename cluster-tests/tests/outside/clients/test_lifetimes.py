@@ -61,7 +61,7 @@ def run(single_nodes, certificates, installation):
     return run
 
 
-def test_a_reader_thread_survives_a_fork_and_ends_with_its_query(run):
+def test_a_query_that_skips_updates_survives_a_fork_and_leaves_nothing_behind(run):
     run("""
         source = "kvdb.live() kvdb.print(kvdb.get('k') or 'none')"
         client.request("PUT", f"/{bucket.name}/scripts/s?readonly", body=source, key=os.environ["KEY"])
@@ -305,8 +305,6 @@ def test_a_loop_that_ends_during_a_call_releases_its_socket(run):
                 await asyncio.sleep(0)
             return task
 
-        # From anyio, if the loop cancels one of its tasks that has not started.
-        warnings.filterwarnings("ignore", "coroutine 'connect_tcp")
         before = sockets()
         for steps in range(40):
             asyncio.run(main(steps))

@@ -13,7 +13,6 @@ import threading
 import traceback
 from concurrent.futures import ThreadPoolExecutor
 
-import httpx
 import kvdb
 
 IS_ASYNC = sys.argv[1] == "async"
@@ -42,7 +41,7 @@ def encode(value):
             return {"$hex": value.hex()}
         case list():
             return [encode(item) for item in value]
-        case dict() | httpx.Headers():
+        case dict() | kvdb.Headers():
             return {name: encode(item) for name, item in value.items()}
         case kvdb.KvdbError():
             report = "".join(traceback.format_exception(value)) + repr(value)

@@ -43,7 +43,7 @@ def connections_to_node() -> int:
 
 
 # On a busy machine, an idle connection would expire while a test expects it to stay.
-_pool.IDLE_SECONDS = _pool.ONE_CONNECTION.keepalive_expiry = 3600
+_pool.IDLE_SECONDS = 3600
 # A collection would hide a leak.
 gc.disable()
 BEFORE = sockets()

@@ -3,6 +3,7 @@
 from ._async import AsyncBucket, AsyncClient, AsyncIndex, AsyncLease, AsyncQueue
 from ._coordination import Allowance, DeadLetter, Holder, Job, Pushed, QueueCounts
 from ._errors import KvdbError
+from ._headers import Headers
 from ._live import LiveState, LiveUpdate
 from ._operations import BatchResult, Check, Delete, Expire, Get, Incr, Operation, Run, Set, Txn, TxnResult
 from ._sync import Bucket, Client, Index, Lease, Queue
@@ -32,6 +33,7 @@ __all__ = [
     "Entry",
     "Expire",
     "Get",
+    "Headers",
     "Holder",
     "Incr",
     "Index",

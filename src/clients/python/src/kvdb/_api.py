@@ -1,15 +1,15 @@
 """The methods of clients and buckets, as flows. `_sync` and `_async` publish them."""
 
 import re
-import sys
 from collections.abc import Callable, Iterable, Mapping
 from datetime import timedelta
 from typing import Any, Literal
 
 from ._batch import BatchLine, Progress, run_batch
 from ._call import Call, Request
-from ._effects import Emit, Flow, Stream, T
+from ._effects import Flow, Stream, T
 from ._encoding import (
+    TOKEN,
     Params,
     Query,
     decode_item,
@@ -39,6 +39,7 @@ from ._operations import (
     encode,
     only_reads,
 )
+from ._pages import FIRST_KEYS, pages
 from ._receipts import RUNNING, begin_script, end_script, refusal_of
 from ._values import OMITTED, Entry, Key, KeyTtl, Response, Sentinel, Value
 from ._watch import WatchEvent, run_watch, with_timeout
@@ -68,6 +69,9 @@ class Scope:
     def call(self, method: str, path: str, **options: Any) -> Call:
         return Call(self.nodes, self.request(method, path, **options))
 
+    def pager(self, path: str, query: Query, **options: Any) -> Callable[[str | None, int], Call]:
+        return lambda cursor, size: self.call("GET", path, query={**query, "cursor": cursor, "limit": size}, **options)
+
 
 def request(
     scope: Scope,
@@ -86,6 +90,8 @@ def request(
     Any method but GET and HEAD counts as a write. Pass `idempotency_key=False` for an endpoint that takes none, such as
     a dry run: the request is then retried only while it is certain that nothing was applied.
     """
+    if not TOKEN.fullmatch(method):
+        raise KvdbError("invalid", "the method contains a character that HTTP does not allow")
     content = None if body is None else to_bytes(body)
     sent = Request(method.upper(), path, key, query or {}, headers or {}, content, idempotency_key, expect=None)
     return Call(scope.nodes, sent).complete(lambda response: response)
@@ -183,14 +189,17 @@ def entries(
     end: Key | None = None,
     reverse: bool = False,
     limit: int | None = None,
-    page_size: int = 100,
+    page_size: int | None = None,
     consistency: Consistency | None = None,
     min_revision: int | None = None,
 ) -> Stream[Entry]:
-    """Iterates over keys with their values, in byte order and without versions. Each page has its own revision."""
+    """Iterates over keys with their values, in byte order and without versions. Each page has its own revision.
+
+    Without `page_size`, pages grow to about 1 MiB.
+    """
     query: Query = {"prefix": prefix, "start": start, "end": end, "reverse": reverse, "values": True}
     query = {**query, "consistency": consistency, "min_revision": min_revision}
-    return pages(scope, "/", decode_pair, query, limit, page_size)
+    return pages(scope.pager("/", query), decode_pair, limit, page_size)
 
 
 def keys(
@@ -202,14 +211,14 @@ def keys(
     end: Key | None = None,
     reverse: bool = False,
     limit: int | None = None,
-    page_size: int = 1000,
+    page_size: int | None = None,
     consistency: Consistency | None = None,
     min_revision: int | None = None,
 ) -> Stream[Key]:
     """Like `list`, without values."""
     query: Query = {"prefix": prefix, "start": start, "end": end, "reverse": reverse}
     query = {**query, "consistency": consistency, "min_revision": min_revision}
-    return pages(scope, "/", decode_item, query, limit, page_size)
+    return pages(scope.pager("/", query), decode_item, limit, page_size, first=FIRST_KEYS)
 
 
 def txn(scope: Scope, /, operations: Iterable[Operation], *, idempotency_key: str | None = None) -> Flow[TxnResult]:
@@ -355,29 +364,6 @@ def live_route(
     """
     sent = Request("GET", path, key, to_fields(dict(query or {})), headers or {}, deadline=deadline)
     return run_live(scope.nodes, sent, idle, latest, on_state, renew_key)
-
-
-def pages(
-    scope: Scope, path: str, decode: Callable[[Any], T], query: Query, limit: int | None, page_size: int
-) -> Stream[T]:
-    left, cursor = sys.maxsize if limit is None else limit, None
-    if page_size < 1 or left < 0:
-        raise KvdbError("invalid", "`page_size` starts at 1, and `limit` at 0")
-    while left > 0:
-        page_size = min(left, page_size)
-        call = scope.call("GET", path, query={**query, "cursor": cursor, "limit": page_size})
-        try:
-            items, headers = yield from call.complete(lambda page: (parse_wire(page.body), page.headers))
-        except KvdbError as error:
-            # Without a status, it is the page that exceeded this client's buffer.
-            if error.code != "too_large" or error.status or page_size == 1:
-                raise
-            page_size = max(1, page_size // 4)
-            continue
-        cursor = headers.get("x-kvdb-cursor")
-        for item in items:
-            yield Emit(decode(item))
-        left = left - len(items) if cursor else 0
 
 
 def unless_missing(flow: Flow[T]) -> Flow[T | None]:

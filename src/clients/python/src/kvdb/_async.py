@@ -14,7 +14,7 @@ from typing import Any, Concatenate, ParamSpec
 from . import _api, _coordination, _indexes, _tokens
 from ._async_connection import AsyncConnection
 from ._call import GRACE
-from ._effects import Effect, Emit, Flow, Invoke, Sleep, Stream, T, Undo, as_stream
+from ._effects import Effect, Emit, EmitAll, Flow, Invoke, Sleep, Stream, T, Undo, as_stream
 from ._exchange import NAP_MAX, Exchange, Kind
 from ._help import describe_methods
 from ._leases import TTL_DEFAULT, Keeper, KeyKeeper, LeaseBase, LockKeeper
@@ -40,7 +40,7 @@ LOSS_MESSAGE = "the lease is lost"
 
 class AsyncExchange(Exchange[AsyncConnection, T]):
     # The step in progress, which outlives a cancelled `next`.
-    step: Effect | Emit[T] | None = None
+    step: Effect | Emit[T] | EmitAll[T] | None = None
     invoked: asyncio.Future[object] | None = None
     finished = running = False
     turn_began = 0.0
@@ -50,15 +50,22 @@ class AsyncExchange(Exchange[AsyncConnection, T]):
             raise RuntimeError("another task is already waiting for this iterator")
         self.running = True
         try:
-            await self.share_loop()
-            self.step = self.step or (None if self.finished else self.advance(None))
-            while self.step and not isinstance(self.step, Emit):
-                result = await self.perform(self.step)
-                self.step = None if self.finished else self.advance(result)
-            if not isinstance(self.step, Emit):
-                raise StopAsyncIteration
-            item, self.step = self.step.item, None
-            return item
+            if not 0 < time.monotonic() - self.turn_began <= TURN_MAX:
+                await self.share_loop()
+            while not self.finished and (step := self.step or self.advance(None)):
+                self.step = step
+                if isinstance(step, EmitAll):
+                    for item in step.items:
+                        return item
+                    self.step = None
+                elif isinstance(step, Emit):
+                    self.step = None
+                    return step.item
+                else:
+                    result = await self.perform(step)
+                    self.step = None if self.finished else self.advance(result)
+                    self.finished = not self.step
+            raise StopAsyncIteration
         except Exception:
             await self.aclose()
             raise
@@ -135,8 +142,7 @@ class AsyncExchange(Exchange[AsyncConnection, T]):
         self.flow.close()
         if undoing := self.start_undo():
             await asyncio.shield(undoing)
-        # An attempt to connect cannot be shut down, and must not delay the caller.
-        if connection and (connection.socket or not connection.pending):
+        if connection:
             await connection.wait_closed()
 
 

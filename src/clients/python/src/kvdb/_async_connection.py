@@ -3,43 +3,43 @@
 import asyncio
 import math
 import os
+import socket
 import ssl
-from collections.abc import AsyncGenerator, AsyncIterator, Hashable
-from contextlib import suppress
-from typing import Any
+from collections.abc import AsyncGenerator, Hashable, Sequence
+from typing import Any, cast
 
-import httpx
+from aiohappyeyeballs import start_connection
 
-from ._effects import Pending, Read, Send
-from ._errors import network_failure
-from ._liveness import TICK, Monitor
-from ._pool import ONE_CONNECTION, Connection, lost
+from ._connection import NOTHING, PIECE_BYTES, Connection, end_of, lost
+from ._effects import Read, Send
+from ._errors import Failure, Malformed
+from ._http import INCOMPLETE
+from ._tls import for_handshake
 
-# Seconds that a closed connection waits for its attempt to connect, before it resorts to cancelling it.
-CONNECT_GRACE = 1
+# Seconds after which the next address of a host is tried too, as RFC 8305 recommends.
+NEXT_ADDRESS_SECONDS = 0.25
 
 
-class AsyncConnection(Connection):
-    """Does its I/O in tasks of its own, which a caller's cancellation does not reach.
-
-    httpx can lose a socket when it is cancelled, so the I/O is stopped by shutting the socket down instead.
-    """
-
-    LAZY_IMPORTS = (*Connection.LAZY_IMPORTS, "anyio._backends._asyncio")
+class AsyncConnection(Connection, asyncio.Protocol):
+    """Does its I/O in the event loop's callbacks, which a caller's cancellation does not reach."""
 
     def __init__(self, tls: ssl.SSLContext) -> None:
         super().__init__(tls)
-        self.http = httpx.AsyncHTTPTransport(verify=tls, limits=ONE_CONNECTION)
         self.loop = asyncio.get_running_loop()
-        self.pending: asyncio.Task[object] | None = None
+        self.tcp: asyncio.Transport | None = None
+        # The same or, with TLS, a layer above it. It is set once requests can be sent.
+        self.transport: asyncio.WriteTransport | None = None
+        self.connecting: asyncio.Task[None] | None = None
         self.closing: asyncio.Task[None] | None = None
         self.closed = False
-        self.is_sending = False
-        self.body_monitor: Monitor | None = None
         self.lifetime: AsyncGenerator[None, None] | None = None
-        self.stream: Any = None
-        self.url: httpx.URL
-        self.pieces: AsyncIterator[bytes]
+        # The effect whose wait has begun.
+        self.effect: Send | Read | None = None
+        self.waiter: asyncio.Future[None] | None = None
+        # Bytes that have arrived since the codec last needed more.
+        self.backlog = 0
+        self.is_reading = self.is_writing = True
+        self.error: Failure | None = None
 
     @staticmethod
     def context() -> Hashable:
@@ -50,9 +50,16 @@ class AsyncConnection(Connection):
 
     def is_here(self) -> bool:
         try:
-            return self.loop is asyncio.get_running_loop() and not self.is_orphan()
+            return self.loop is asyncio.get_running_loop() and self.pid == os.getpid()
         except RuntimeError:
             return False
+
+    def is_connected(self) -> bool:
+        return self.tcp is not None and not self.tcp.is_closing()
+
+    def is_quiet(self) -> bool:
+        # The socket is asked too, because the loop may not have run since the node closed it.
+        return self.is_connected() and self.codec.can_continue() and super().is_quiet()
 
     async def perform(self, effect: Send | Read) -> object:
         """After a cancellation, the next call continues the same effect."""
@@ -61,48 +68,152 @@ class AsyncConnection(Connection):
         if not self.lifetime:
             self.lifetime = self.close_with_loop()
             await anext(self.lifetime)
-        if isinstance(effect, Send):
-            self.body_monitor = effect.body_monitor
-        elif self.body_monitor and not self.pending:
-            self.body_monitor.reset()
-        task = self.pending = self.pending or self.loop.create_task(self.transfer(effect))
-        monitor = effect.monitor if isinstance(effect, Send) else self.body_monitor
-        end = math.inf if effect.within is None else self.loop.time() + effect.within
-        while not task.done():
-            if (left := end - self.loop.time()) <= 0:
-                return Pending()
-            pause = min(left, TICK * monitor.STRIDE) if monitor else left
-            await asyncio.wait([task], timeout=None if pause == math.inf else pause)
-            # An attempt to connect has its own timeout, whose failure says that nothing was sent.
-            if monitor and not task.done() and self.is_sending and monitor.tick(self.tls):
-                self.close()
-                return monitor.failure
-        self.pending = None
-        # Whatever was read: a shutdown can look like the end of a body.
-        if self.interrupted or task.cancelled():
-            return lost()
-        self.reusable = task.result() is None
-        return task.result()
+        try:
+            result = await self.transfer(effect)
+        except Failure as failure:
+            result = failure.with_traceback(None)
+        except Malformed as error:
+            result = self.failure(error)
+        self.effect, self.is_finished = None, self.codec.has_ended
+        return result
 
     async def transfer(self, effect: Send | Read) -> object:
-        if self.interrupted:
-            return lost()
-        try:
-            if isinstance(effect, Read):
-                return await anext(self.pieces, None)
-            self.url, effect.request.extensions["trace"] = effect.request.url, self.trace
-            response = await self.http.handle_async_request(effect.request)
-            self.pieces = response.aiter_bytes()
-            return response
-        # httpx passes a TLS alert on unwrapped.
-        except (httpx.RequestError, ssl.SSLError) as error:
-            return network_failure(error, self.url)
+        end, parse = end_of(effect), self.codec.piece if isinstance(effect, Read) else self.codec.head
+        if isinstance(effect, Send) and not self.effect:
+            self.begin(effect)
+            if self.transport:
+                self.write_some()
+            else:
+                self.connecting = self.loop.create_task(self.connect())
+                self.connecting.add_done_callback(self.wake)
+            await self.wait(end)
+        has_waited = False
+        while not self.interrupted:
+            if (result := parse()) is not INCOMPLETE:
+                return result
+            if self.error:
+                raise self.error
+            if (task := self.connecting) and task.done():
+                if task.cancelled():
+                    break
+                # Raises any error that is not the network's.
+                task.result()
+            if not self.effect:
+                self.begin(effect)
+            elif has_waited:
+                self.check_wait(end)
+            await self.wait(end)
+            has_waited = True
+        raise lost()
 
-    async def trace(self, event: str, details: dict[str, Any]) -> None:
-        if event == "connection.connect_tcp.complete":
-            self.stream = details["return_value"]
-        self.is_sending = not event.startswith("connection.")
-        self.observe(event, details)
+    def begin(self, effect: Send | Read) -> None:
+        super().begin(effect)
+        self.effect = effect
+        if self.transport:
+            self.note_progress(effect)
+        else:
+            # An attempt to connect has its own timeout, whose failure says that nothing was sent.
+            self.expires_at = self.tick_at = math.inf
+
+    async def wait(self, end: float) -> None:
+        """Returns when something has happened, or the wait must be checked."""
+        self.backlog = 0
+        self.set_reading(True)
+        self.waiter = self.loop.create_future()
+        # While it connects, the pause may be infinite.
+        timer = self.loop.call_later(min(self.pause(end), self.request.timeouts.head), self.wake)
+        try:
+            await self.waiter
+        finally:
+            timer.cancel()
+
+    def set_reading(self, is_reading: bool) -> None:
+        # Not the layer of TLS: while that is paused, uvloop drops what it holds when the node closes the connection.
+        if is_reading != self.is_reading and self.tcp and self.is_connected():
+            self.is_reading = is_reading
+            (self.tcp.resume_reading if is_reading else self.tcp.pause_reading)()
+
+    def wake(self, *_: object) -> None:
+        if self.waiter and not self.waiter.done():
+            self.waiter.set_result(None)
+
+    async def connect(self) -> None:
+        def give_up() -> None:
+            self.error = self.failure(TimeoutError(), connecting=True)
+            task.cancel()
+
+        origin, timeout = self.request.url.origin, self.request.timeouts.connect
+        task, timer = cast("asyncio.Task[None]", asyncio.current_task()), self.loop.call_later(timeout, give_up)
+        try:
+            addresses = await self.resolve(origin.host, origin.port)
+            self.socket = await start_connection(addresses, happy_eyeballs_delay=NEXT_ADDRESS_SECONDS)
+            self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            self.tcp, _ = await self.loop.create_connection(lambda: self, sock=self.socket)
+            transport: asyncio.Transport | None = self.tcp
+            if origin.scheme == "https" and self.is_connected():
+                timer.cancel()
+                timer = self.loop.call_later(timeout, give_up)
+                tls = for_handshake(self.tls)
+                transport = await self.loop.start_tls(
+                    self.tcp, self, tls, server_hostname=origin.host, ssl_handshake_timeout=2 * timeout
+                )
+            if not self.is_connected():
+                if transport:
+                    transport.abort()
+                raise ConnectionResetError
+        except OSError as error:
+            self.error = self.failure(error, connecting=True)
+            return
+        finally:
+            timer.cancel()
+        self.transport = transport
+        self.start_ticks()
+        self.write_some()
+
+    async def resolve(self, host: str, port: int) -> Sequence[Any]:
+        try:
+            return socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
+        except socket.gaierror:
+            return await self.loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+
+    def write_some(self) -> None:
+        """Writes in pieces, so that a slow upload is not taken for silence."""
+        while self.transport and self.unsent and self.is_writing and self.is_connected() and not self.interrupted:
+            piece, self.unsent = self.unsent[:PIECE_BYTES], self.unsent[PIECE_BYTES:] or NOTHING
+            self.transport.write(piece)
+        if self.effect:
+            self.note_progress(self.effect)
+
+    def pause_writing(self) -> None:
+        self.is_writing = False
+
+    def resume_writing(self) -> None:
+        self.is_writing = True
+        # A transport for TLS calls this in the middle of its own writing.
+        self.loop.call_soon(self.write_some)
+
+    def data_received(self, data: bytes) -> None:
+        if not data:
+            return
+        self.codec.feed(data)
+        self.backlog += len(data)
+        self.set_reading(self.backlog <= PIECE_BYTES)
+        if self.effect:
+            self.note_progress(self.effect)
+        self.wake()
+
+    def eof_received(self) -> None:
+        # A transport would stay open until the node has read the rest of the request.
+        self.connection_lost(None)
+
+    def connection_lost(self, error: Exception | None) -> None:
+        # Otherwise `connect` reports it.
+        if self.transport:
+            if error:
+                self.error = self.failure(error)
+            else:
+                self.codec.feed(b"")
+            self.wake()
 
     async def close_with_loop(self) -> AsyncGenerator[None, None]:
         """A loop has no other hook for its end than that it closes asynchronous generators."""
@@ -117,6 +228,7 @@ class AsyncConnection(Connection):
 
     def dispose(self) -> None:
         if self.is_here():
+            self.wake()
             # The end of `asyncio.run` cancels every task.
             if not self.closing or self.closing.cancelled():
                 self.closing = self.loop.create_task(self.close_transport())
@@ -128,15 +240,14 @@ class AsyncConnection(Connection):
             self.forget()
 
     async def close_transport(self) -> None:
-        if (task := self.pending) and not task.done():
-            await asyncio.wait([task], timeout=CONNECT_GRACE)
-            task.cancel()
-            await asyncio.wait([task])
-        await self.http.aclose()
-        if self.stream:
-            # The transport does not know a stream whose TLS handshake was cancelled.
-            with suppress(OSError):
-                await self.stream.aclose()
+        if self.connecting and not self.connecting.done():
+            # A cancelled handshake that has just succeeded would leave its transport unclosed in Python 3.10.
+            (self.tcp.abort if self.tcp else self.connecting.cancel)()
+            await asyncio.wait([self.connecting])
+        if transport := self.transport or self.tcp:
+            transport.abort()
+            # The transport closes its socket in a callback.
+            await asyncio.sleep(0)
         self.closed = True
         self.forget()
         if self.lifetime:

@@ -8,12 +8,11 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import Any
 
-import httpx
-
 from ._call import Call, Request
 from ._effects import Emit, Lines, Sleep, Stream
 from ._encoding import decode_field, encode_json, parse_wire, to_bytes
 from ._errors import Failure, KvdbError, rejection
+from ._headers import Headers
 from ._nodes import Nodes
 from ._operations import BatchResult, Operation, Run, Txn, decode_result, decode_transaction, encode, only_reads
 from ._receipts import Outcome, begin_script, end_script
@@ -162,7 +161,7 @@ def decode_line(line: BatchLine, response: dict[str, Any], applied: Applied) -> 
         if response.get("replayed"):
             headers["idempotency-replayed"] = "true"
         body = to_bytes(decode_field(response, "body") or b"")
-        return BatchResult(status, applied, Response(status, httpx.Headers(headers, "utf-8"), body, applied))
+        return BatchResult(status, applied, Response(status, Headers(headers, "utf-8"), body, applied))
     if "results" not in response:
         raise Failure("unexpected_response", f"a line has status {status} and no results")
     if isinstance(line, Txn):

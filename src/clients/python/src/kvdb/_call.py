@@ -9,13 +9,12 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Literal
 
-import httpx
-
-from ._effects import Flow, Send, Sleep, T, read_body
-from ._encoding import Headers, Query, encode_query, merge_headers, to_text
+from ._effects import BUFFER_MAX, Flow, Head, Send, Sleep, T, Timeouts, read_body
+from ._encoding import HeaderOptions, Query, encode_query, merge_headers, to_text
 from ._errors import Failure, KvdbError, error_detail, failure_of
 from ._liveness import CONNECT_SECONDS, Monitor, StreamMonitor
-from ._nodes import DAY, Nodes, parse_url
+from ._nodes import DAY, Nodes
+from ._urls import Url, encode_target, parse_url
 from ._values import Applied, Response
 
 REDIRECTS_MAX = 4
@@ -35,7 +34,7 @@ class Request:
     path: str
     key: str | None
     query: Query = field(default_factory=dict)
-    headers: Headers = field(default_factory=dict)
+    headers: HeaderOptions = field(default_factory=dict)
     body: bytes | None = None
     idempotency_key: str | Literal[False] | None = None
     expect: str | None = "x-kvdb-revision"
@@ -62,6 +61,8 @@ class Request:
     """While it is true, each attempt fails without being sent."""
     throttled_pause: float | None = None
     """Replaces the pause after `rate_limited`."""
+    bytes_max: int = BUFFER_MAX
+    """Limits the body of a buffered response."""
 
 
 class Stopwatch:
@@ -129,7 +130,7 @@ class Call:
             except Failure as failure:
                 yield from self.recover(failure)
 
-    def open(self, idle: float | None = None) -> Flow[httpx.Response]:
+    def open(self, idle: float | None = None) -> Flow[Head]:
         """Makes one attempt at a streamed response, which may be silent for `idle` seconds."""
         head = yield from self._reach_leader(idle)
         if not self._succeeded(head):
@@ -212,26 +213,33 @@ class Call:
             self._reported = True
             self.request.on_outage(failure.error(self.applied))
 
-    def _reach_leader(self, idle: float | None) -> Flow[httpx.Response]:
+    def _reach_leader(self, idle: float | None) -> Flow[Head]:
         """Sends the request, and follows redirects to the leader but no others."""
-        headers = {name.encode(): value.encode() for name, value in self.headers.items()}
+        headers = self.headers.copy()
         self.retention = min(self.retention, self.nodes.retention_max)
         if self.retention:
-            headers[b"x-kvdb-idempotency-ttl"] = b"%d" % self.retention
+            headers["x-kvdb-idempotency-ttl"] = str(self.retention)
         self._url, self._since_sent = self.nodes.current, Stopwatch()
-        node, url = self._url, self._url + self.request.path
-        if search := encode_query(self.request.query):
-            url += ("&" if "?" in url else "?") + search
+        node, url = self._url, self._url_at(self._url)
         for _ in range(REDIRECTS_MAX + 1):
             head = yield from self._send(node, url, headers, idle)
-            if head.status_code != 307 or self._attempt != "no" or "x-kvdb-applied" not in head.headers:
+            if head.status != 307 or self._attempt != "no" or "x-kvdb-applied" not in head.headers:
                 return head
             url = leader_location(url, head)
             # The ticket in the location replaces the key.
-            headers.pop(b"authorization", None)
-            leader = self.nodes.prefer(url)
-            self._url, node = leader or self._url, leader or str(httpx.URL(url).join("/")).rstrip("/")
+            headers.pop("authorization", None)
+            leader = self.nodes.prefer(f"{url.origin}{url.target}")
+            self._url, node = leader or self._url, leader or str(url.origin)
         raise Failure("no_leader", "the nodes disagree about the leader: try again")
+
+    def _url_at(self, node: str) -> Url:
+        origin, prefix = self.nodes.bases[node]
+        path = prefix + self.request.path
+        if search := encode_query(self.request.query):
+            path += ("&" if "?" in path else "?") + search
+        if not (target := encode_target(path)):
+            raise Failure("invalid", "the path is too long or not percent-encoded", applied="no", retry="never")
+        return Url(origin, target)
 
     def _monitor_for(self, node: str) -> Monitor | None:
         """Returns None unless the request could be retried on another node."""
@@ -245,40 +253,33 @@ class Call:
         size = len(self.request.body or b"")
         return Monitor(self.nodes.probes, node, others, size, self.request.wait, lambda: waited.elapsed() < spare)
 
-    def _send(self, node: str, url: str, headers: dict[bytes, bytes], idle: float | None) -> Flow[httpx.Response]:
+    def _send(self, node: str, url: Url, headers: dict[str, str], idle: float | None) -> Flow[Head]:
         self._attempt = "no"
         if self._remaining() <= 0:
             raise Failure("timeout", "the deadline passed before the request was sent")
         timeout = min(self.nodes.timeout, self.request.timeout)
-        timeouts = httpx.Timeout(timeout, read=timeout + self.request.wait).as_dict()
         self._monitor = self._monitor_for(node)
-        if self._monitor:
-            timeouts["connect"] = min(timeout, CONNECT_SECONDS)
-        try:
-            request = httpx.Request(
-                self.request.method, url, headers=headers, content=self.request.body, extensions={"timeout": timeouts}
-            )
-        except httpx.InvalidURL:
-            raise Failure("invalid", "the path is too long or not percent-encoded", retry="never") from None
+        connect = min(timeout, CONNECT_SECONDS) if self._monitor else timeout
+        timeouts = Timeouts(connect, timeout, timeout + self.request.wait, idle or timeout)
         if self.writes:
             self._attempt = "unknown"
         others = self.nodes.others(node) if idle else None
         body_monitor = StreamMonitor(self.nodes.probes, node, others) if others else None
-        head: httpx.Response = yield Send(request, self._monitor, body_monitor=body_monitor)
+        method, body = self.request.method, self.request.body
+        head: Head = yield Send(method, url, headers, body, timeouts, self._monitor, body_monitor)
         if body_monitor and head.is_success:
             self._monitor = body_monitor
-        # httpcore looks the timeout up again when it starts on the body.
-        timeouts["read"] = idle or timeout
         if (applied := head.headers.get("x-kvdb-applied")) in ("yes", "no"):
             self._attempt = applied
         return head
 
-    def _read(self, head: httpx.Response) -> Flow[Response]:
-        return Response(head.status_code, head.headers, (yield from read_body()), self._combined(self._attempt))
+    def _read(self, head: Head) -> Flow[Response]:
+        body = yield from read_body(self.request.bytes_max)
+        return Response(head.status, head.headers, body, self._combined(self._attempt))
 
-    def _succeeded(self, head: httpx.Response) -> bool:
+    def _succeeded(self, head: Head) -> bool:
         expected = "x-kvdb-applied" if self.writes else self.request.expect
-        accepted = head.is_success or head.status_code == 304 or (head.status_code < 400 and self._attempt == "yes")
+        accepted = head.is_success or head.status == 304 or (head.status < 400 and self._attempt == "yes")
         return accepted and (not expected or expected in head.headers)
 
     def _combined(self, applied: Applied) -> Applied:
@@ -291,9 +292,9 @@ class Call:
         return min(min(self._deadline, grace) - self._since_start.elapsed(), safe)
 
 
-def leader_location(origin: str, head: httpx.Response) -> str:
-    location: str = head.headers.get("location", "")
-    if (url := parse_url(location)) and (url.scheme == "https" or origin.startswith("http:")):
-        return location
+def leader_location(asked: Url, head: Head) -> Url:
+    url = parse_url(head.headers.get("location", ""))
+    if url and (url.origin.scheme == "https" or asked.origin.scheme == "http"):
+        return Url(url.origin, url.target if url.target.startswith("/") else "/" + url.target)
     message = "the leader's URL is invalid or lacks TLS: fix --advertise, or use --script-routing forward"
     raise Failure("redirect", message, 307, retry="elsewhere")

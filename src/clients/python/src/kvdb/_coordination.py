@@ -16,6 +16,7 @@ from ._call import GRACE, Call, Request, Stopwatch
 from ._effects import Emit, Flow, Stream, T, Undo
 from ._encoding import decode_field, parse_wire, percent_encode, to_bytes, to_seconds, to_text
 from ._errors import KvdbError
+from ._pages import Page, pages
 from ._receipts import note_settled
 from ._values import Response, Ttl, Value
 
@@ -26,6 +27,7 @@ Duration = float | timedelta
 WAIT_MAX = 10
 # The same for a take that a stop lets finish, because it may already have leased a job.
 STOPPABLE_WAIT_MAX = 2
+DEAD_LETTERS_PAGE_MAX = 1000
 JOB_TTL_DEFAULT = 30
 # The client does not see the end of a receipt that a script acknowledges.
 JOB_TTLS_MAX = 10_000
@@ -235,14 +237,18 @@ def counts(scope: Scope, /) -> Flow[QueueCounts]:
 
 def dead_letters(scope: Scope, /) -> Stream[DeadLetter]:
     """Yields the jobs that have used up their attempts."""
-    cursor = None
-    while True:
-        page = yield from scope.call("GET", "/dead", query={"cursor": cursor}, expect=None).complete(fields_of)
-        for fields in page["jobs"]:
-            failed_at, attempts = optional(int, fields.get("failed_at")), optional(int, fields.get("attempts"))
-            yield Emit(DeadLetter(fields["id"], payload_of(fields), fields.get("error"), failed_at, attempts))
-        if not (cursor := page.get("cursor")):
-            return
+    ask = scope.pager("/dead", {}, expect=None)
+    return pages(ask, decode_dead_letter, most=DEAD_LETTERS_PAGE_MAX, split=dead_letters_page)
+
+
+def dead_letters_page(response: Response) -> Page:
+    page = fields_of(response)
+    return page["jobs"], page.get("cursor")
+
+
+def decode_dead_letter(fields: dict[str, Any]) -> DeadLetter:
+    failed_at, attempts = optional(int, fields.get("failed_at")), optional(int, fields.get("attempts"))
+    return DeadLetter(fields["id"], payload_of(fields), fields.get("error"), failed_at, attempts)
 
 
 def redrive(scope: Scope, /, id: str, *, idempotency_key: str | None = None) -> Flow[bool]:

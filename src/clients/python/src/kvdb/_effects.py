@@ -3,14 +3,14 @@
 All logic is in flows: generators that yield these effects and receive their results. `_sync` and `_async` perform them.
 """
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Iterator
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
-
-import httpx
+from typing import Any, Generic, NamedTuple, TypeVar
 
 from ._errors import Failure
+from ._headers import Headers
 from ._liveness import Monitor
+from ._urls import Url
 
 T = TypeVar("T")
 
@@ -18,14 +18,37 @@ T = TypeVar("T")
 BUFFER_MAX = 256 << 20
 
 
+class Timeouts(NamedTuple):
+    """The seconds of silence that each part of an attempt allows."""
+
+    connect: float
+    send: float
+    head: float
+    body: float
+
+
 @dataclass
 class Send:
-    """Closes the previous response and sends a request. Results in the response, with its body unread."""
+    """Closes the previous response and sends a request. Results in the response's `Head`."""
 
-    request: httpx.Request
-    monitor: Monitor | None = None
+    method: str
+    url: Url
+    headers: dict[str, str]
+    body: bytes | None
+    timeouts: Timeouts
+    monitor: Monitor | None
+    body_monitor: Monitor | None
     within: float | None = None
-    body_monitor: Monitor | None = None
+
+
+@dataclass
+class Head:
+    status: int
+    headers: Headers
+
+    @property
+    def is_success(self) -> bool:
+        return 200 <= self.status < 300
 
 
 @dataclass
@@ -36,7 +59,7 @@ class Read:
 
 
 class Pending(Failure):
-    """An effect did not finish `within` its seconds. It goes on, and repeating it collects the result."""
+    """An effect did not finish `within` its seconds. A `Read` can be repeated."""
 
     def __init__(self) -> None:
         super().__init__("timeout", "nothing has arrived yet")
@@ -70,12 +93,19 @@ class Emit(Generic[T]):
     item: T
 
 
+@dataclass
+class EmitAll(Generic[T]):
+    """Like an `Emit` for each item, without resuming the flow in between."""
+
+    items: Iterator[T]
+
+
 Effect = Send | Read | Sleep | Invoke
 Flow = Generator[Effect | Undo, Any, T]
-Stream = Generator[Effect | Undo | Emit[T], Any, None]
+Stream = Generator[Effect | Undo | Emit[T] | EmitAll[T], Any, None]
 
 
-def advance(flow: Stream[T], result: object) -> Effect | Undo | Emit[T] | None:
+def advance(flow: Stream[T], result: object) -> Effect | Undo | Emit[T] | EmitAll[T] | None:
     """Resumes a flow with the result or failure of its last effect. Returns its next step, or None at its end."""
     try:
         return flow.throw(result) if isinstance(result, Failure) else flow.send(result)
@@ -87,17 +117,17 @@ def as_stream(flow: Flow[T]) -> Stream[T]:
     yield Emit((yield from flow))
 
 
-def check_size(size: int) -> None:
-    if size > BUFFER_MAX:
-        message = f"the response exceeds {BUFFER_MAX >> 20} MiB: use a longer prefix or a smaller page"
+def check_size(size: int, limit: int = BUFFER_MAX) -> None:
+    if size > limit:
+        message = f"the response exceeds {limit >> 20} MiB: use a longer prefix or a smaller page"
         raise Failure("too_large", message, retry="never")
 
 
-def read_body() -> Flow[bytes]:
+def read_body(limit: int) -> Flow[bytes]:
     body = bytearray()
     while (piece := (yield Read())) is not None:
         body += piece
-        check_size(len(body))
+        check_size(len(body), limit)
     return bytes(body)
 
 

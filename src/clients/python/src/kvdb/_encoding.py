@@ -15,15 +15,19 @@ from ._values import Entry, Key, KeyTtl, Ttl, Value
 Query = Mapping[str, Value | None]
 # A narrower type would reject every `TypedDict`.
 Params = Mapping[str, object]
-Headers = Mapping[str, str | None]
+HeaderOptions = Mapping[str, str | None]
+
+# The form of a method, and of a header's name.
+TOKEN = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII)
+CONTROL = re.compile("[\0-\x1f\x7f\ud800-\udfff]")
 
 
 def to_bytes(value: Value) -> bytes:
-    if isinstance(value, bytes | bytearray | memoryview):
+    if isinstance(value, (bytes, bytearray, memoryview)):
         return bytes(value)
     if isinstance(value, bool):
         return b"true" if value else b"false"
-    if not isinstance(value, str | int | float):
+    if not isinstance(value, (str, int, float)):
         raise KvdbError("invalid", "expected str, bytes, int or float: use json.dumps for other values")
     try:
         return to_text(value).encode()
@@ -86,10 +90,10 @@ def mapping_to_dict(value: object) -> dict[object, object]:
     return dict(value)
 
 
-def merge_headers(*layers: Headers) -> dict[str, str]:
+def merge_headers(*layers: HeaderOptions) -> dict[str, str]:
     headers = {name.lower(): value.strip(" ") for layer in layers for name, value in layer.items() if value is not None}
     for name, value in headers.items():
-        if not re.fullmatch(r"[\w!#$%&'*+.^`|~-]+", name, re.ASCII) or re.search("[\0-\x1f\x7f\ud800-\udfff]", value):
+        if not TOKEN.fullmatch(name) or CONTROL.search(value):
             raise KvdbError("invalid", "the key or a header contains a character that HTTP does not allow")
     return headers
 

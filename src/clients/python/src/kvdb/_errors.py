@@ -5,8 +5,6 @@ import ssl
 from dataclasses import dataclass
 from typing import Any, Literal
 
-import httpx
-
 from ._values import Applied, Response
 
 # With these, nodes ask for one second because the header cannot say less. A failover takes a fraction of that.
@@ -61,6 +59,10 @@ class Failure(Exception):
         return KvdbError(self.code, self.message, self.status, applied, self.response, reason=self.reason)
 
 
+class Malformed(Exception):
+    """A response that cannot be read. The message quotes nothing of it, because it may contain a credential."""
+
+
 def rejection(status: int, detail: dict[str, Any], response: Response | None = None) -> Failure:
     """Interprets an error that a node reported."""
     code, applied = detail["code"], detail["applied"]
@@ -111,19 +113,13 @@ def failure_of(response: Response, url: str) -> Failure:
     return Failure(code, message, status, None, "until-deadline" if transient else "never", wait, response)
 
 
-def network_failure(error: Exception, url: httpx.URL) -> Failure:
-    """Omits the error's message, which may quote headers."""
-    origin = f"{url.scheme}://{url.netloc.decode()}"
-    cause: BaseException = error
-    while not isinstance(cause, OSError) and (deeper := cause.__cause__ or cause.__context__):
-        cause = deeper
-    unsent = isinstance(error, httpx.ConnectError | httpx.ConnectTimeout)
-    applied: Applied | None = "no" if unsent else None
-    if isinstance(error, httpx.TimeoutException):
+def network_failure(error: Exception, origin: str, connecting: bool) -> Failure:
+    applied: Applied | None = "no" if connecting else None
+    if isinstance(error, TimeoutError):
         return Failure("timeout", f"{origin} did not respond in time", applied=applied)
-    if isinstance(cause, ssl.SSLCertVerificationError):
-        message = f"the certificate of {origin} is not trusted ({cause.verify_message}): check its names and `tls`"
+    if isinstance(error, ssl.SSLCertVerificationError):
+        message = f"the certificate of {origin} is not trusted ({error.verify_message}): check its names and `tls`"
         return Failure("tls", message, applied=applied, retry="elsewhere")
-    reason = getattr(cause, "strerror", None) or type(error).__name__
+    reason = getattr(error, "strerror", None) or str(error) or type(error).__name__
     message = f"the connection to {origin} failed ({reason}): check the address, the node and the TLS settings"
     return Failure("connection", message, applied=applied)

@@ -3,7 +3,7 @@
 import time
 from typing import Generic, Literal
 
-from ._effects import Effect, Emit, Send, Sleep, Stream, T, Undo, advance
+from ._effects import Effect, Emit, EmitAll, Send, Sleep, Stream, T, Undo, advance
 from ._errors import KvdbError
 from ._pool import C, Pool, exhausted
 
@@ -22,10 +22,10 @@ class Exchange(Generic[C, T]):
         self.wake_at = 0.0
         self.undo: Undo | None = None
 
-    def advance(self, result: object) -> Effect | Emit[T] | None:
+    def advance(self, result: object) -> Effect | Emit[T] | EmitAll[T] | None:
         """Returns the flow's next step. For a `Send`, `connection` is ready."""
         self.check_open()
-        if self.connection and self.connection.reusable:
+        if self.connection and self.connection.is_finished:
             self.release()
         try:
             while isinstance(step := advance(self.flow, result), Undo):
@@ -40,10 +40,10 @@ class Exchange(Generic[C, T]):
             self.wake_at = time.monotonic() + step.seconds
         elif isinstance(step, Send):
             self.release()
-            if not (connection := self.pool.take(step.request.url)):
+            if not (connection := self.pool.take(step.url.origin)):
                 return self.advance(exhausted())
             self.connection = connection
-            connection.reusable, connection.for_iterator = False, self.kind != "call"
+            connection.is_finished, connection.for_iterator = False, self.kind != "call"
             # A concurrent `close` may have missed this connection.
             self.check_open()
         return step

@@ -6,11 +6,12 @@ from collections.abc import Sequence
 from typing import Any, Literal
 from urllib.parse import unquote_to_bytes
 
-from ._api import Consistency, Scope, pages, unless_missing, version_of
+from ._api import Consistency, Scope, unless_missing, version_of
 from ._call import Request
 from ._effects import Flow, Stream
 from ._encoding import Query, decode_item, decode_pair, encode_json, parse_number, parse_wire, to_bytes, to_text
 from ._errors import KvdbError
+from ._pages import FIRST_KEYS, pages
 from ._values import NULL, OMITTED, Entry, IndexPage, IndexValue, Key, Response, Sentinel
 
 Bound = IndexValue | Literal[Sentinel.OMITTED]
@@ -39,7 +40,7 @@ def entries(
     partial: bool = False,
     reverse: bool = False,
     limit: int | None = None,
-    page_size: int = 100,
+    page_size: int | None = None,
     consistency: Consistency | None = None,
     min_revision: int | None = None,
 ) -> Stream[Entry]:
@@ -48,7 +49,7 @@ def entries(
     With `partial`, the last word of a search matches all words that begin with it.
     """
     query = {**encode_match(values, start, end, consistency, min_revision, partial), "reverse": reverse}
-    return pages(scope, "/keys", decode_pair, {**query, "values": True}, limit, page_size)
+    return pages(scope.pager("/keys", {**query, "values": True}), decode_pair, limit, page_size)
 
 
 def keys(
@@ -61,13 +62,13 @@ def keys(
     partial: bool = False,
     reverse: bool = False,
     limit: int | None = None,
-    page_size: int = 1000,
+    page_size: int | None = None,
     consistency: Consistency | None = None,
     min_revision: int | None = None,
 ) -> Stream[Key]:
     """Like `list`, but yields only the keys."""
     query = {**encode_match(values, start, end, consistency, min_revision, partial), "reverse": reverse}
-    return pages(scope, "/keys", decode_item, query, limit, page_size)
+    return pages(scope.pager("/keys", query), decode_item, limit, page_size, first=FIRST_KEYS)
 
 
 def page(

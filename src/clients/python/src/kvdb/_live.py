@@ -6,12 +6,11 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from typing import Any, Literal
 
-import httpx
-
 from ._call import Call, Request
 from ._effects import Emit, Flow, Invoke, Lines, Pending, Stream, check_size
 from ._encoding import parse_wire
 from ._errors import Failure, KvdbError, failure_of
+from ._headers import Headers
 from ._nodes import Nodes
 from ._values import Response
 
@@ -167,7 +166,7 @@ class Responses:
 def ended(message: Any) -> Failure:
     match message:
         case {"end": "response", "status": str(status), "body": str(body)} if status.isdecimal():
-            headers = httpx.Headers({"x-kvdb-applied": "no"})
+            headers = Headers({"x-kvdb-applied": "no"})
             return failure_of(Response(int(status), headers, body.encode(errors="replace"), "no"), "the node")
         case {"end": reason}:
             return Failure("connection", f"the node ended the live query: {reason}")

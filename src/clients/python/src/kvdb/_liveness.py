@@ -7,11 +7,12 @@ import ssl
 import threading
 import time
 from collections.abc import Callable
-from contextlib import suppress
-
-import httpx
+from contextlib import closing, suppress
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
 
 from ._errors import Failure
+from ._tls import for_handshake
+from ._urls import parse_url
 
 TICK = 0.1
 # The pause before each round of probes.
@@ -41,12 +42,18 @@ class Probe:
             self.is_silent = False
 
     def _run(self, tls: ssl.SSLContext) -> None:
-        timeouts = httpx.Timeout(ROUND_TICKS * TICK).as_dict()
-        request = httpx.Request("GET", f"{self.url}/livez", extensions={"timeout": timeouts})
-        with suppress(httpx.RequestError, OSError), httpx.HTTPTransport(verify=tls) as http:
+        url = parse_url(f"{self.url}/livez")
+        assert url, "only valid URLs become nodes"
+        (scheme, host, port, _), timeout = url.origin, ROUND_TICKS * TICK
+        http = HTTPConnection(host, port, timeout)
+        if scheme == "https":
+            http = HTTPSConnection(host, port, timeout=timeout, context=for_handshake(tls))
+        with suppress(HTTPException, OSError), closing(http):
             try:
-                self.is_serving = http.handle_request(request).status_code < 500
-            except httpx.TimeoutException:
+                http.request("GET", url.target)
+                with http.getresponse() as response:
+                    self.is_serving = response.status < 500
+            except TimeoutError:
                 return
         self.is_silent = False
 
@@ -77,7 +84,6 @@ class Monitor:
         self.url = url
         # Another node that has responded to a probe.
         self.alternative: str | None = None
-        self.failure: Failure | None = None
         self._probes, self._others, self._may_retry = probes, others, may_retry
         self._round: list[Probe] = []
         # Relative to the start of the round.
@@ -88,8 +94,8 @@ class Monitor:
         """Notes a sign of life."""
         self._ticks = -self.PAUSE
 
-    def tick(self, tls: ssl.SSLContext) -> bool:
-        """Call it every `STRIDE` ticks. Sets `failure` and returns true if the request should be abandoned."""
+    def tick(self, tls: ssl.SSLContext) -> Failure | None:
+        """Call it every `STRIDE` ticks. Returns a failure if the request should be abandoned."""
         self._ticks += self.STRIDE
         if self._ticks == 0:
             self._round, self._limit = [self._probes.get(self.url, tls)], SILENT_TICKS
@@ -98,14 +104,14 @@ class Monitor:
         serving = next((probe.url for probe in self._round[1:] if probe.is_serving), None)
         self.alternative = serving or self.alternative
         if self._ticks <= 0:
-            return False
+            return None
         if not self._round[0].is_silent or self._ticks >= ROUND_TICKS:
             self.reset()
         elif not serving:
             self._limit = max(SILENT_TICKS, 2 * (self._ticks + 1))
         elif self._ticks >= self._limit and self._may_retry():
-            self.failure = Failure("timeout", f"{self.url} responds neither to the request nor to a probe")
-        return self.failure is not None
+            return Failure("timeout", f"{self.url} responds neither to the request nor to a probe")
+        return None
 
 
 class StreamMonitor(Monitor):

@@ -4,10 +4,9 @@ import sys
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Mapping
 
-import httpx
-
 from ._errors import KvdbError
 from ._liveness import Probes
+from ._urls import Url, parse_url
 
 DAY = 86_400
 
@@ -16,7 +15,9 @@ class Nodes:
     def __init__(
         self, urls: str | Iterable[str], key: str | None, headers: Mapping[str, str], timeout: float, deadline: float
     ) -> None:
-        self.urls = list(dict.fromkeys(map(base_url, [urls] if isinstance(urls, str) else urls)))
+        bases = map(base_url, [urls] if isinstance(urls, str) else urls)
+        self.bases = {f"{base.origin}{base.target}": base for base in bases}
+        self.urls = list(self.bases)
         if not self.urls:
             raise KvdbError("invalid", "`urls` is empty: name at least one node")
         if not (0 < timeout <= DAY and 0 < deadline <= DAY):
@@ -58,16 +59,8 @@ class Nodes:
         return leader
 
 
-def parse_url(text: str) -> httpx.URL | None:
-    try:
-        url = httpx.URL(text)
-    except httpx.InvalidURL:
-        return None
-    return url if url.scheme in ("http", "https") and url.host and not url.userinfo else None
-
-
-def base_url(text: str) -> str:
+def base_url(text: str) -> Url:
     url = parse_url(text)
-    if not url or url.query or url.fragment:
+    if not url or "?" in url.target or text.partition("#")[2]:
         raise KvdbError("invalid", "a URL has the form http[s]://HOST[:PORT][/PREFIX]; pass a credential as `key`")
-    return str(url).rstrip("/?#")
+    return Url(url.origin, url.target.rstrip("/"))

@@ -2,152 +2,29 @@
 
 import inspect
 import math
-import select
 import ssl
 import threading
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from concurrent.futures import FIRST_COMPLETED, Future, wait
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager
 from functools import partial, wraps
-from typing import Any, Concatenate, ParamSpec
-
-import httpx
+from typing import Concatenate, ParamSpec
 
 from . import _api, _coordination, _indexes, _tokens
 from ._call import GRACE
-from ._effects import Emit, Flow, Invoke, Pending, Read, Send, Sleep, Stream, T, as_stream
-from ._errors import KvdbError, network_failure
+from ._effects import Emit, EmitAll, Flow, Invoke, Sleep, Stream, T, as_stream
+from ._errors import KvdbError
 from ._exchange import NAP_MAX, Exchange, Kind
 from ._help import describe_methods
 from ._leases import TTL_DEFAULT, Keeper, KeyKeeper, LeaseBase, LockKeeper
-from ._liveness import TICK, Monitor
 from ._nodes import Nodes
-from ._pool import ONE_CONNECTION, Connection, Pool, lost
+from ._pool import Pool
+from ._sync_connection import SyncConnection, in_background
 from ._values import OMITTED, Key, Ttl, Value
 from ._worker import BACKOFF_DEFAULT, SIGNALS, Flag, JobKeeper, Worker, check_result
 
 P = ParamSpec("P")
-
-# A response that arrives within these seconds does not pay for a monitor's thread.
-PROMPT_SECONDS = 0.05
-
-
-class SyncConnection(Connection):
-    def __init__(self, tls: ssl.SSLContext) -> None:
-        super().__init__(tls)
-        self.http = httpx.HTTPTransport(verify=tls, limits=ONE_CONNECTION)
-        self.in_use = threading.Lock()
-        self.monitor: Monitor | None = None
-        self.body_monitor: Monitor | None = None
-        self.monitoring: tuple[threading.Thread, threading.Event] | None = None
-        self.after_handshake = False
-        self.pending: Future[object] | None = None
-        self.url: httpx.URL
-        self.pieces: Iterator[bytes]
-
-    def perform(self, effect: Send | Read) -> object:
-        if self.is_orphan():
-            return lost()
-        if effect.within is not None and not self.pending:
-            # httpx closes a connection whose read times out, so a wait that can be resumed needs a thread.
-            self.pending = in_background(lambda: self.block_on(effect), "kvdb-reader")
-        if self.pending and not wait([self.pending], effect.within).done:
-            return Pending()
-        result = self.pending.result() if self.pending else self.block_on(effect)
-        self.pending, self.reusable = None, result is None
-        return result
-
-    def block_on(self, effect: Send | Read) -> object:
-        if isinstance(effect, Send):
-            self.monitor, self.body_monitor = effect.monitor, effect.body_monitor
-        else:
-            self.monitor = self.body_monitor
-        with self.in_use:
-            result = None if self.interrupted else self.transfer(effect)
-        if self.interrupted:
-            self.dispose()
-            # Whatever was read: a shutdown can look like the end of a body.
-            return (self.monitor and self.monitor.failure) or lost()
-        return result
-
-    def transfer(self, effect: Send | Read) -> object:
-        piece = None
-        try:
-            if isinstance(effect, Read):
-                if self.monitor:
-                    self.monitor.reset()
-                    if not self.monitoring:
-                        self.start_monitor(self.monitor)
-                return (piece := next(self.pieces, None))
-            self.url, effect.request.extensions["trace"] = effect.request.url, self.observe
-            response = self.http.handle_request(effect.request)
-            self.pieces = response.iter_bytes()
-            return response
-        except httpx.RequestError as error:
-            return network_failure(error, self.url)
-        finally:
-            # One thread serves all reads of a stream.
-            if piece is None:
-                self.stop_monitor()
-
-    def observe(self, event: str, details: dict[str, Any]) -> None:
-        super().observe(event, details)
-        if event == "connection.start_tls.complete":
-            self.after_handshake = True
-        elif event == "http11.receive_response_headers.started":
-            # Session tickets make a new TLS connection readable without a response.
-            if self.monitor and (self.after_handshake or not self.responds_promptly()):
-                self.start_monitor(self.monitor)
-            self.after_handshake = False
-
-    def responds_promptly(self) -> bool:
-        try:
-            return bool(select.select([self.socket], [], [], PROMPT_SECONDS)[0])
-        except (OSError, ValueError):
-            # The descriptor is closed, or too high for `select`.
-            return False
-
-    def start_monitor(self, monitor: Monitor) -> None:
-        def run() -> None:
-            while not self.interrupted and not done.wait(TICK * monitor.STRIDE):
-                if self.in_use.locked() and monitor.tick(self.tls):
-                    self.close()
-
-        thread, done = threading.Thread(target=run, name="kvdb-monitor", daemon=True), threading.Event()
-        # Where no thread can start, as during the interpreter's exit, the timeout still applies.
-        with suppress(RuntimeError):
-            thread.start()
-            self.monitoring = thread, done
-
-    def stop_monitor(self) -> None:
-        """Waits for the thread, which could otherwise close the connection under its next request."""
-        if self.monitoring and not self.is_orphan():
-            (thread, done), self.monitoring = self.monitoring, None
-            done.set()
-            thread.join()
-
-    def dispose(self) -> None:
-        # Otherwise `block_on` does this.
-        if self.in_use.acquire(blocking=False):
-            try:
-                self.http.close()
-                self.forget()
-            finally:
-                self.in_use.release()
-
-
-def in_background(function: Callable[[], object], name: str) -> Future[object]:
-    future: Future[object] = Future()
-
-    def run() -> None:
-        try:
-            future.set_result(function())
-        except Exception as error:
-            future.set_exception(error)
-
-    threading.Thread(target=run, name=name, daemon=True).start()
-    return future
 
 
 def iterate(exchange: Exchange[SyncConnection, T]) -> Generator[T, None, None]:
@@ -157,6 +34,8 @@ def iterate(exchange: Exchange[SyncConnection, T]) -> Generator[T, None, None]:
             result = None
             if isinstance(step, Emit):
                 yield step.item
+            elif isinstance(step, EmitAll):
+                yield from step.items
             elif isinstance(step, Sleep):
                 while seconds := exchange.nap():
                     time.sleep(seconds)

@@ -6,7 +6,7 @@ from datetime import timedelta
 from enum import Enum
 from typing import Any, Final, Literal
 
-import httpx
+from ._headers import Headers
 
 Applied = Literal["yes", "no", "unknown"]
 # Keys are returned as strings, unless they are not UTF-8.
@@ -72,7 +72,7 @@ class IndexPage:
 @dataclass(frozen=True)
 class Response:
     status: int
-    headers: httpx.Headers
+    headers: Headers
     body: bytes
     applied: Applied
     """The outcome of all attempts together."""
