@@ -71,7 +71,7 @@ keep(big .. i, -big, kvdb.compare(big, n), kvdb.int64(tostring(big)), (kvdb.muld
 kvdb.set("a" .. i, ("v"):rep(n * 30) .. i, { ttl = 60 }) keep(kvdb.get("a" .. i)) keep(kvdb.get("large"))
 keep(select(3, kvdb.get(""))) keep(kvdb.get(i), kvdb.get("none"), kvdb.set(i, i, { type = "a/b" }))
 keep(kvdb.set("k", "w", { if_absent = true }), kvdb.incr("k", 1), kvdb.incr("big", i), kvdb.delete("a" .. i - 2))
-keep(kvdb.expire("k", 0.5), kvdb.json.or_nil(nil, i), string.unpack("i8", string.pack("i8", "9007199254740993")))
+keep(kvdb.expire("k", 0.5), kvdb.json.or_nil(nil), kvdb.json.or_nil(i), string.unpack("i8", string.pack("i8", "9007199254740993")))
 
 for j = 1, 5 do kvdb.set(`l{i}-{j}`, j) end keep(kvdb.list("", { limit = n, values = i % 2 == 0 }))
 

@@ -130,7 +130,7 @@ const IGNORED_ERRORS: &[Pair] = &[
         "local set = kvdb.set for _ = 1, 3 do set('', 1) end",
         400,
         "`kvdb.set`",
-        "local err for _ = 1, 3 do err = kvdb.set('', 1) end assert(err)",
+        "local err for _ = 1, 3 do if err then break end err = kvdb.set('', 1) end assert(err)",
     ),
     (
         "local a = kvdb.set('a', 1) kvdb.delete('') assert(not a)",
