@@ -281,7 +281,7 @@ async fn a_disk_is_filled_and_emptied_over_and_over_sized_ci() {
             all.retain(|(of, serial)| *of != round || !deleted.contains(serial));
         }
         if how == 0 {
-            let bucket = cluster.at(1, &format!("/round-{round}/"));
+            let bucket = cluster.at(1, &format!("/round-{round}/?confirm=round-{round}"));
             cluster.http.call("DELETE", bucket).must(PATIENCE).await;
         } else {
             delete(&cluster, round, deleted, how == 1).await;
@@ -420,7 +420,9 @@ fn put(cluster: &Cluster, path: &str, serial: u64) -> Call {
 /// Fills the disks with the bucket `large`, so that the bucket `small` takes no write. Returns the number of values.
 async fn fill(cluster: &Cluster, secret_key: &str) -> u64 {
     for bucket in ["large", "small"] {
-        cluster.create_bucket(1, bucket, &format!("secret_key={secret_key}")).await;
+        cluster
+            .create_bucket(1, bucket, &format!("secret_key={secret_key}&open_writes=true"))
+            .await;
     }
     let (mut serial, mut written) = (0, Instant::now());
     while written.elapsed() < QUIET {

@@ -193,7 +193,8 @@ async fn a_logout_an_expiry_and_a_revocation_end_only_their_streams_timed() {
     call("text/event-stream").follow().expect(200).await;
 
     shop.scenario.phase("a read-only script, with tokens");
-    let source = "kvdb.live() kvdb.print(kvdb.get('note') or 'hidden')";
+    let source =
+        "kvdb.live() local note, _, err = kvdb.get('note') kvdb.print(err and 'hidden' or note)";
     shop.cluster.put_script_as(shop.node, "shop", "note?readonly", source, Some("s")).await;
     let form = |line: &str| {
         shop.request(line).bearer("s").header("content-type", "application/x-www-form-urlencoded")

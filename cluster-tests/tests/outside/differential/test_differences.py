@@ -34,6 +34,7 @@ INTENDED = [
         (r"index:\w+", 400, "another type|matches all records", "A query of the wrong type fails."),
         (r"kvdb\.hmac", 500, '"sha1", "sha256" or "sha512"', "An unsupported hash fails."),
         (r"string\.pack", 500, "cannot store this number exactly", "Integers are packed exactly."),
+        (r"os\.time", 500, "IANA name", "It takes a zone."),
         (r"os\.date", 500, "time zone|IANA name|in seconds|the call failed", "It takes a zone, and no milliseconds."),
     ]
 ]

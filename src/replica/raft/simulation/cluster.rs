@@ -226,6 +226,8 @@ impl Cluster {
         let (started, own_log, incoming) = (Arc::clone(&group), log.clone(), data.incoming());
         network.0.lock().off.remove(&id);
         runtime.spawn(async move {
+            // As in a running cluster. Below the floor, each vote would wait for a check of the version.
+            connector.identity.set_cluster_version(kvdb_rows::version::VERSION);
             let hello = hello_route(&connector);
             let group =
                 RaftGroup::start(&timing, connector.into(), own_log, state_machine, incoming);
