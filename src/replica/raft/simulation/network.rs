@@ -183,7 +183,9 @@ impl Link for Port {
             (self.0.0.lock(), self.1, address.first().map_or(0, |own| own.port().into()));
         let to = net.successors.get(&to).copied().unwrap_or(to);
         match net.blocks.contains(&(from, to, Block::Refused)) {
-            false if to == 0 || net.is_cut(from, to) || net.is_cut(to, from) => pending().boxed(),
+            // Without an address, a real connection fails at once too.
+            _ if to == 0 => ready(false).boxed(),
+            false if net.is_cut(from, to) || net.is_cut(to, from) => pending().boxed(),
             is_refused => ready(is_refused || !net.servers.contains_key(&to)).boxed(),
         }
     }
