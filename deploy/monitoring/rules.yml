@@ -440,7 +440,7 @@ groups:
           description: >-
             The workers of a queue have stopped, hang or are too few. `kvdb bucket list --json` shows `queue_lag`,
             and `kvdb queue list BUCKET` finds the queue.
-          docs: reference/clients.md#workers
+          docs: guides/coordination.md#workers
 
       - alert: KvdbQueueJobFails
         expr: max by (job, bucket_number) (kvdb_queue_failing_seconds) > 600
@@ -451,7 +451,7 @@ groups:
           description: >-
             A script fails with a job that never becomes a dead letter. `kvdb top` shows the bucket's errors, and
             `kvdb logs BUCKET` has the cause and the job's ID. Fix the cause, or cancel the job.
-          docs: reference/coordination.md#failures
+          docs: guides/coordination.md#failures
 
       - alert: KvdbDeadLetters
         expr: max by (job, bucket_number) (kvdb_queue_dead_letters) > 0
@@ -465,7 +465,7 @@ groups:
             errors. Fix their cause and run `kvdb queue redrive BUCKET QUEUE`, or delete the dead letters in the console.
             That command leaves those with the error "replaced by a push", because a newer job took their place.
             Delete them, or redrive one by its ID if it must also run.
-          docs: reference/coordination.md#queues
+          docs: guides/coordination.md#queues
 
   - name: kvdb-requests
     rules:
