@@ -58,7 +58,7 @@ export async function* pages(call, decode, { limit = Infinity, pageSize, first =
   let size = pageSize === undefined ? first : pageSize;
   if (!(size >= 1 && limit >= 0)) throw new KvdbError("invalid", "`pageSize` starts at 1, and `limit` at 0");
   let least = size;
-  // What remains of the entries of a dropped page. A page that grew again would meet the same values.
+  // Counts the remaining entries of a dropped page. A page that grew again would meet the same values.
   let heldBack = 0;
   /** @type {string | undefined} */
   let cursor;

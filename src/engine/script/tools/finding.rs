@@ -1,4 +1,4 @@
-//! What the checks of a source have in common.
+//! The parts that the checks of a source share.
 
 use std::ops::Range;
 

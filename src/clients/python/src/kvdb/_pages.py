@@ -43,7 +43,7 @@ def pages(
     size = least = first if page_size is None else page_size
     if size < 1 or left < 0:
         raise KvdbError("invalid", "`page_size` starts at 1, and `limit` at 0")
-    # What remains of the entries of a dropped page. A page that grew again would meet the same values.
+    # Counts the remaining entries of a dropped page. A page that grew again would meet the same values.
     held_back = 0
     while left > 0:
         size = min(left, size)
