@@ -3,7 +3,7 @@
 use http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue};
 
-use super::{JSON, TEXT};
+use super::{JSON, TEXT, TEXT_UTF8};
 
 /// Gives a page an origin of its own, without cookies and storage.
 pub(crate) const SANDBOX: HeaderValue =
@@ -11,9 +11,9 @@ pub(crate) const SANDBOX: HeaderValue =
 
 /// Sandboxes a response of the API if a browser may run it as a page.
 pub(crate) fn isolate_page(headers: &mut HeaderMap) {
-    let is_page = headers
-        .get(CONTENT_TYPE)
-        .is_some_and(|kind| *kind != TEXT && *kind != JSON && may_be_page(kind));
+    let is_page = headers.get(CONTENT_TYPE).is_some_and(|kind| {
+        *kind != TEXT_UTF8 && *kind != TEXT && *kind != JSON && may_be_page(kind)
+    });
     // The leader has added it to a forwarded response. Browsers enforce each policy, so a script's own cannot lift it.
     if is_page && !headers.get_all(CONTENT_SECURITY_POLICY).iter().any(|policy| *policy == SANDBOX)
     {

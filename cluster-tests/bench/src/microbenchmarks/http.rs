@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use kvdb_core::error::{Error, Result};
 use kvdb_http::Service;
-use kvdb_node::config::{Config, Options};
+use kvdb_node::config::{Config, CreateBuckets, Options};
 use kvdb_node::node::Node;
 use kvdb_replica::peer::{ForwardTarget, Forwarded};
 use tokio::runtime::Runtime;
@@ -43,6 +43,8 @@ impl HttpLayer {
             listen: any_port(),
             peer_listen: any_port(),
             executor_threads: Some(1),
+            // The requests come from another address.
+            create_buckets: Some(CreateBuckets::Open),
             ..Options::default()
         };
         let config = Config::settle(options, Options::default())?;

@@ -164,6 +164,7 @@ impl Sources {
     }
 
     /// Describes a parameter that the caller has sent in a form in which it would count as absent.
+    #[cold]
     fn unread_problem(
         &self,
         host: &Host,
@@ -260,8 +261,12 @@ fn read(
         let value = match &rule {
             Ok(rule) => {
                 let mut texts = sources.texts_of(host, name)?;
-                let unread = sources.unread_problem(host, name, rule, &texts)?;
-                lists.extend(rule.blanks(&texts).map(|blanks| (name.to_owned(), blanks)));
+                let mut unread = None;
+                // A parameter that came once, as nearly all do, needs neither check.
+                if texts.len() != 1 || rule.is_boolean() {
+                    unread = sources.unread_problem(host, name, rule, &texts)?;
+                    lists.extend(rule.blanks(&texts).map(|blanks| (name.to_owned(), blanks)));
+                }
                 rule.gather(&mut texts)?;
                 let field =
                     sources.field(stack, key)?.filter(|_| texts.is_empty() || !sources.is_fallback);
@@ -278,7 +283,9 @@ fn read(
         stack.push(&value.unwrap_or_default())?;
         stack.pop_field(result);
     }
-    problems.extend(out_of_step(&lists));
+    if lists.len() > 1 {
+        problems.extend(out_of_step(&lists));
+    }
     if !problems.is_empty() {
         problems.sort_unstable();
         return Err(reject(host, problems.join("\n")));
@@ -294,6 +301,7 @@ fn read(
 }
 
 /// Finds a repeated field whose blanks would move its later items to other rows than those of a field with as many items.
+#[cold]
 fn out_of_step(lists: &[(String, Vec<bool>)]) -> Option<String> {
     let rows = |blanks: &[bool]| {
         Vec::from_iter(
