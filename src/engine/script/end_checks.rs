@@ -54,8 +54,16 @@ impl EndChecks {
         }
     }
 
-    /// Fails with the first finding.
-    pub(super) fn finish(self, has_written: bool) -> Result<()> {
+    /// Fails with the first finding, and forgets them all.
+    #[inline]
+    pub(super) fn finish(&mut self, has_written: bool) -> Result<()> {
+        let is_clean =
+            self.cut_lists.is_empty() && self.nil_prefix.is_none() && self.returned.is_none();
+        if is_clean { Ok(()) } else { std::mem::take(self).first_finding(has_written) }
+    }
+
+    #[cold]
+    fn first_finding(self, has_written: bool) -> Result<()> {
         let nil_prefix = self.nil_prefix.filter(|_| has_written).map(|place| {
             format!("{place}: the prefix of `kvdb.list` is nil, and the call writes: pass \"\" if you mean all keys")
         });

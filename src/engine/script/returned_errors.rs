@@ -43,6 +43,7 @@ impl Host {
     }
 
     /// Returns true if the script uses the error that a function is about to return, or tests its other result.
+    #[cold]
     pub(super) fn looks_at_error(&self, lua: &Lua, function: &str) -> mlua::Result<bool> {
         let is_read = |used| used != Use::Returned;
         let has_use = |position, counts: &dyn Fn(Use) -> bool| {

@@ -203,7 +203,7 @@ impl Instance {
         });
         let ended = outcome(host, lua, &mut session, fatal, ended);
         let handoff = session.answer.handoff.as_ref();
-        let checked = host.end_checks.take().finish(session.txn.key_writes > 0);
+        let checked = host.end_checks.borrow_mut().finish(session.txn.key_writes > 0);
         // A suspended call runs again.
         let ended =
             if matches!(handoff, Some(Handoff::Suspend(_))) { ended } else { ended.and(checked) };

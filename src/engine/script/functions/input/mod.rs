@@ -119,6 +119,7 @@ impl Sources {
 
         Ok(Sources {
             has_unread_json: !is_json
+                && !body.is_empty()
                 && json_start(body) == Some(if is_default { b'[' } else { b'{' }),
             request: Some(request),
             is_form: is_form && !is_json,
