@@ -57,6 +57,18 @@ bench-clients: setup setup-bench-clients ## Compare the CPU time of the clients 
 	@exec env PYTHONPATH=cluster-tests/bench $(ISOLATED) $(KVDB_TOOLS)/clients/bin/python -m clients $(if $(HAS_BIN),$(RUN_BIN),$(OPTIMIZED)/kvdb) \
 		--rust $(CARGO_TARGET_DIR)/release/examples/bench_driver $(call comma_flag,ROUNDS,rounds) $(call comma_flag,SECONDS,seconds)
 
+# A binary from BIN may be built in any way, so it is not compared with the latest release by default.
+BULK_BASE = $(or $(BASE),$(if $(HAS_BIN),,$(KVDB_RELEASED_FAST)))
+
+.PHONY: bench-bulk
+bench-bulk: export PGO := $(or $(PGO),0)
+bench-bulk: setup-bench-clients $(if $(HAS_BIN),,build-bench) ## Compare the bulk commands with the latest release and PostgreSQL; BIN=path BASE=path ROWS=n NODES=1 ONLY=a,b ROUNDS=n POSTGRES=0 LATENCY=1
+	@$(if $(or $(HAS_BIN),$(BASE)),,$(BUILD_RELEASED))
+	@exec env PYTHONPATH=cluster-tests/bench $(ISOLATED) $(KVDB_TOOLS)/clients/bin/python -m bulk \
+		$(if $(HAS_BIN),$(RUN_BIN),$(CARGO_TARGET_DIR)/$(BENCH_PROFILE)/kvdb) $(call comma_flag,BULK_BASE,base) \
+		$(call comma_flag,ROWS,rows) $(call comma_flag,NODES,nodes) $(call comma_flag,ONLY,only) $(call comma_flag,ROUNDS,rounds) \
+		$(if $(filter 0,$(POSTGRES)),--no-postgres) $(if $(LATENCY),--latency)
+
 .PHONY: bench-check
 bench-check: setup setup-valgrind ## Check that calls need no more instructions and allocations than before; P=script UPDATE=1 SHOW=script_transfer
 	@.ci/optimized.sh --bin kvdb --bin instructions

@@ -7,7 +7,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Protocol, TypeVar
@@ -15,6 +15,7 @@ from typing import Protocol, TypeVar
 import psycopg
 import redis
 from paired import ONE_NODE, free_ports, running
+from psycopg.rows import TupleRow
 
 T = TypeVar("T")
 
@@ -95,18 +96,7 @@ class Valkey:
 
 class Postgres:
     def __init__(self, stack: ExitStack, folder: Path) -> None:
-        (port,) = free_ports(1)
-        self.url = f"postgresql://bench@127.0.0.1:{port}/postgres"
-        # `make setup-bench-clients` links `initdb` under this name.
-        initdb = Path(program("postgresql")).resolve()
-        # The server refuses to run as root. In a user namespace it has another ID, and can still reach its directory.
-        user = ["unshare", "--map-user=65534", "--map-group=65534"] if os.geteuid() == 0 else []
-        folder.mkdir()
-        create = [*user, str(initdb), "--auth=trust", "--username=bench", "--encoding=UTF8", "--no-sync", "data"]
-        subprocess.run(create, cwd=folder, stdout=subprocess.DEVNULL, check=True)
-        options = f"-D data -p {port} --listen_addresses=127.0.0.1 --unix_socket_directories=".split()
-        log = stack.enter_context(serving([*user, str(initdb.with_name("postgres")), *options], folder))
-        self.connection = stack.enter_context(once_ready(lambda: psycopg.connect(self.url, autocommit=True), log))
+        self.url, self.connection = start_postgres(stack, folder)
         self.connection.execute(SCHEMA)
         self.connection.execute("insert into records select unnest(%s::text[]), %s", (RECORDS, VALUE))
 
@@ -122,6 +112,30 @@ class Postgres:
 
 def program(name: str) -> str:
     return shutil.which(name) or sys.exit(f"{name} is not in the PATH: use `make bench-clients`, with micromamba")
+
+
+def postgres_program(name: str) -> str:
+    # `make setup-bench-clients` links `initdb` under this name.
+    return str(Path(program("postgresql")).resolve().with_name(name))
+
+
+def start_postgres(
+    stack: ExitStack, folder: Path, settings: Sequence[str] = (), primary: str | None = None
+) -> tuple[str, psycopg.Connection[TupleRow]]:
+    """Runs a new server, or a standby of the URL `primary`. Returns its URL and a connection."""
+    (port,) = free_ports(1)
+    url = f"postgresql://bench@127.0.0.1:{port}/postgres"
+    # The server refuses to run as root. In a user namespace it has another ID, and can still reach its directory.
+    user = ["unshare", "--map-user=65534", "--map-group=65534"] if os.geteuid() == 0 else []
+    folder.mkdir()
+    if primary:
+        create = [postgres_program("pg_basebackup"), "--write-recovery-conf", "--checkpoint=fast", "-d", primary]
+    else:
+        create = [postgres_program("initdb"), "--auth=trust", "--username=bench", "--encoding=UTF8"]
+    subprocess.run([*user, *create, "--no-sync", "-D", "data"], cwd=folder, stdout=subprocess.DEVNULL, check=True)
+    options = f"-D data -p {port} --listen_addresses=127.0.0.1 --unix_socket_directories=".split()
+    log = stack.enter_context(serving([*user, postgres_program("postgres"), *options, *settings], folder))
+    return url, stack.enter_context(once_ready(lambda: psycopg.connect(url, autocommit=True), log))
 
 
 @contextmanager
