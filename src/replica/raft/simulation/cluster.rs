@@ -82,6 +82,12 @@ pub(super) struct Cluster {
     pub(super) load: f32,
 }
 
+fn empty_state() -> (Arc<State>, DataDir, tempfile::TempDir) {
+    let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
+    let data = DataDir::open(dir.path()).unwrap();
+    (Arc::new(State::open(&data, Tuning::default()).unwrap()), data, dir)
+}
+
 fn timing(election_ms: u64) -> Timing {
     Timing {
         heartbeat_ms: 100,
@@ -199,11 +205,7 @@ impl Cluster {
             applied_entry(&state.latest()).unwrap().is_none_or(|last| log.holds(last).unwrap())
         };
         machine.state.take_if(|(state, ..)| self.random.u8(..4) > 0 || !is_in_log(state));
-        let (state, data, _) = machine.state.get_or_insert_with(|| {
-            let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
-            let data = DataDir::open(dir.path()).unwrap();
-            (Arc::new(State::open(&data, Tuning::default()).unwrap()), data, dir)
-        });
+        let (state, data, _) = machine.state.get_or_insert_with(empty_state);
         let state_machine = StateMachine::new(Arc::clone(state), Arc::new(|_| Ok(()))).unwrap();
         // Raft would take this checkpoint on another thread when it starts, and the run would not repeat.
         if synced_term > 0 {

@@ -247,8 +247,8 @@ impl Cluster {
     }
 
     /// A voter returns with an empty or an old disk, and a new node then takes its place. The leader may die half-way.
-    pub(super) fn replaced_voter(&mut self) {
-        let ((_, minority, _), is_empty) = (self.split(), self.random.bool());
+    pub(super) fn replaced_voter(&mut self, is_empty: bool) {
+        let (_, minority, _) = self.split();
         let (gone, new) = (minority[0], 6);
         let copy = (!is_empty).then(|| self.machine(gone).disk.copy());
         self.run(500);

@@ -13,7 +13,7 @@ pub(super) const RECOVERY: u64 = 15_000;
 const LONG_ELECTION: u64 = 10_000;
 
 /// The scenarios that random faults would hardly ever produce, or in which more must hold than under those.
-const INCIDENTS: [fn(&mut Cluster); 10] = [
+const INCIDENTS: [fn(&mut Cluster); 11] = [
     Cluster::distant_reads,
     Cluster::reads_at_new_leaders,
     Cluster::half_of_the_voters,
@@ -21,7 +21,8 @@ const INCIDENTS: [fn(&mut Cluster); 10] = [
     Cluster::lost_leader,
     Cluster::slow_elections,
     Cluster::guarded_changes,
-    Cluster::replaced_voter,
+    |cluster| cluster.replaced_voter(true),
+    |cluster| cluster.replaced_voter(false),
     Cluster::forgetful_voters,
     Cluster::rolled_back_leader,
 ];
