@@ -1,14 +1,14 @@
 //! Reads tables as spreadsheets save them: with any common separator and line end, title rows and empty rows.
 
 use kvdb_core::text::BYTE_ORDER_MARK;
-use std::collections::VecDeque;
-use std::io::{self, Read};
+use std::io::{Read, Write};
 
 use ::csv::{ByteRecord, ReaderBuilder, Trim};
 
 use super::number;
-use super::rows::{KeySource, Layout, RECORD_BYTES_MAX, Row, Sink, excerpt, find_field, position};
-use super::template::Template;
+use super::quotes::{Quotes, State};
+use super::rows::{KeySource, Layout, Row, Sink, excerpt, find_field, position};
+use super::template::{Field, Record, Template};
 
 const DELIMITERS: [u8; 4] = *b",;\t|";
 /// Maximum lines above the header.
@@ -32,19 +32,7 @@ pub(super) fn parse(
     let start = find_start(opening, layout, sink)?;
     let trims = layout.trim || start.is_padded;
     let inner = opening.split_at(start.offset).1.chain(rest).chain(&b"\n"[..]);
-    let text = Quotes {
-        inner,
-        delimiter: start.delimiter,
-        trims,
-        comment: layout.comment,
-        state: State::Between,
-        after_return: false,
-        line: start.lines + 1,
-        opened: 0,
-        bytes: 0,
-        blanks: Vec::new(),
-        kept: VecDeque::new(),
-    };
+    let text = Quotes::new(inner, start.lines + 1, start.delimiter, trims, layout.comment);
     // The crate would also trim within quotes.
     let trim = if layout.trim { Trim::All } else { Trim::None };
     let mut reader = ReaderBuilder::new()
@@ -61,9 +49,8 @@ pub(super) fn parse(
             - 1
             - memchr::memchr_iter(b'\n', record.as_slice()).count() as u64;
         let mut read = || {
-            let cells = record.iter().map(std::str::from_utf8).collect::<Result<Vec<_>, _>>();
-            let mut cells = cells
-                .map_err(|_| "it is not UTF-8: name the encoding, as in --encoding windows-1252")?;
+            let mut cells = cells_of(&record)
+                .ok_or("it is not UTF-8: name the encoding, as in --encoding windows-1252")?;
             if cells.iter().all(|cell| cell.trim().is_empty()) {
                 return Ok(());
             }
@@ -74,11 +61,21 @@ pub(super) fn parse(
                 None => table.insert(Table::new(&cells, layout)?),
             };
             count += u64::from(!is_header);
-            if is_header { Ok(()) } else { sink.row(table.row(&cells, line, count)?) }
+            if is_header { Ok(()) } else { table.add(&cells, line, count, sink) }
         };
         read().map_err(|problem: String| format!("line {line}: {problem}"))?;
     }
     Ok(())
+}
+
+/// Returns `None` unless all cells are UTF-8. Validating the record at once is faster than each cell.
+fn cells_of(record: &ByteRecord) -> Option<Vec<&str>> {
+    let (text, mut cells) =
+        (str::from_utf8(record.as_slice()).ok()?, Vec::with_capacity(record.len()));
+    for index in 0..record.len() {
+        cells.push(text.get(record.range(index)?)?);
+    }
+    Some(cells)
 }
 
 fn split(line: &[u8], delimiter: u8) -> Vec<String> {
@@ -235,6 +232,8 @@ fn no_header(above: &[&[u8]], layout: &Layout) -> String {
 struct Table<'l> {
     /// The index and the name of each column that has one.
     columns: Vec<(usize, String)>,
+    /// For each of them, its name in JSON.
+    labels: Vec<String>,
     key: KeySource<'l>,
     value: Option<usize>,
     /// The positions of the numeric ones among `columns`.
@@ -270,10 +269,17 @@ impl<'l> Table<'l> {
             .filter(|(part, _)| position(&names, part).is_none())
             .filter_map(|(_, name)| position(&names, name))
             .collect();
-        Ok(Table { columns, key, value, numbers, integers, layout })
+        let labels = names.iter().map(|name| serde_json::Value::from(*name).to_string()).collect();
+        Ok(Table { labels, columns, key, value, numbers, integers, layout })
     }
 
-    fn row(&self, cells: &[&str], line: u64, count: u64) -> Result<Row, String> {
+    fn add(
+        &self,
+        cells: &[&str],
+        line: u64,
+        count: u64,
+        sink: &mut dyn Sink,
+    ) -> Result<(), String> {
         let own: Option<Vec<&str>> =
             self.columns.iter().map(|(index, _)| cells.get(*index).copied()).collect();
         let own = own.ok_or_else(|| {
@@ -286,7 +292,9 @@ impl<'l> Table<'l> {
         let is_extra = |(index, cell): &(usize, &&str)| {
             !cell.trim().is_empty() && self.columns.iter().all(|(own, _)| own != index)
         };
-        if let Some((index, cell)) = cells.iter().enumerate().find(is_extra) {
+        if cells.len() > own.len()
+            && let Some((index, cell)) = cells.iter().enumerate().find(is_extra)
+        {
             return Err(format!(
                 "cell {} ({}) has no column: name one, pass --columns with --no-header, or put quotes around a text with separators",
                 index + 1,
@@ -302,50 +310,79 @@ impl<'l> Table<'l> {
             return Err("it repeats the header: remove it".to_owned());
         }
         let cell = |index: usize| own.get(index).copied().unwrap_or_default();
-        let key_part = |index: usize| check_key(cell(index)).map(|()| cell(index).to_owned());
         let key = match self.key {
-            KeySource::Field(index) => key_part(index)?,
+            KeySource::Field(index) => check_key(cell(index)).map(|()| cell(index).into())?,
             KeySource::Template(template) => {
-                let names: Vec<_> = self.columns.iter().map(|(_, name)| name.as_str()).collect();
-                template.key(count, |name| key_part(find_field(&names, name, "--key-template")?))?
+                let names = self.columns.iter().map(|(_, name)| name.as_str()).collect();
+                let (key, mistyped) =
+                    template.key(count, &Cells { table: self, names, cells: &own })?;
+                mistyped.filter(|_| self.value.is_none()).inspect(|part| sink.mistyped(part));
+                key
             }
         };
         let value = match self.value {
             Some(index) if self.numbers.contains(&index) => {
-                number::to_json(cell(index), self.layout)?
+                number::to_json(cell(index), self.layout)?.as_bytes().into()
             }
-            Some(index) => cell(index).to_owned(),
+            Some(index) => cell(index).into(),
             None => self.object(&own)?,
         };
-        Ok(Row::new(line, key, value))
+        sink.row(Row::new(line, key, value))
     }
 
     /// Encodes a whole row as JSON.
-    fn object(&self, cells: &[&str]) -> Result<String, String> {
-        let text = |text: &str| serde_json::Value::from(text).to_string();
-        let mut fields = Vec::with_capacity(cells.len());
-        for (index, ((_, name), cell)) in self.columns.iter().zip(cells).enumerate() {
-            let value = if self.numbers.contains(&index) {
-                number::to_json(cell, self.layout)
-                    .map_err(|problem| format!("column {}: {problem}", excerpt(name.as_bytes())))?
+    fn object(&self, cells: &[&str]) -> Result<Vec<u8>, String> {
+        let bytes = self.labels.iter().zip(cells).map(|(label, cell)| label.len() + cell.len() + 4);
+        let mut json = Vec::with_capacity(bytes.sum::<usize>() + 16);
+        for (index, ((_, name), (label, cell))) in
+            self.columns.iter().zip(self.labels.iter().zip(cells)).enumerate()
+        {
+            json.push(if index == 0 { b'{' } else { b',' });
+            json.extend_from_slice(label.as_bytes());
+            json.push(b':');
+            if self.numbers.contains(&index) {
+                let number = number::to_json(cell, self.layout)
+                    .map_err(|problem| format!("column {}: {problem}", excerpt(name.as_bytes())))?;
+                json.extend_from_slice(number.as_bytes());
             } else if self.integers.contains(&index)
                 && let Ok(number) = cell.trim().parse::<i64>()
             {
-                number.to_string()
+                _ = write!(json, "{number}");
             } else {
-                text(cell)
-            };
-            fields.push(format!("{}:{value}", text(name)));
+                serde_json::to_writer(&mut json, cell).map_err(|error| error.to_string())?;
+            }
         }
-        Ok(format!("{{{}}}", fields.join(",")))
+        json.push(b'}');
+        Ok(json)
+    }
+}
+
+/// One row of a table.
+struct Cells<'r> {
+    table: &'r Table<'r>,
+    names: Vec<&'r str>,
+    cells: &'r [&'r str],
+}
+
+impl Record for Cells<'_> {
+    fn has(&self, name: &str) -> bool {
+        position(&self.names, name).is_some()
+    }
+
+    fn field(&self, name: &str) -> Result<Field<'_>, String> {
+        let index = find_field(&self.names, name, "--key-template")?;
+        let text = self.cells.get(index).copied().unwrap_or_default();
+        let is_number = self.table.numbers.contains(&index) || self.table.integers.contains(&index);
+        check_key(text).map(|()| Field { text: text.into(), is_number })
     }
 }
 
 /// Rejects keys that are most likely not what their author sees in the spreadsheet.
 fn check_key(key: &str) -> Result<(), String> {
-    let is_rounded = key.split_once("E+").is_some_and(|(digits, exponent)| {
-        digits.replace(',', ".").parse::<f64>().is_ok() && exponent.parse::<u8>().is_ok()
-    });
+    let is_rounded = key.contains('+')
+        && key.split_once("E+").is_some_and(|(digits, exponent)| {
+            digits.replace(',', ".").parse::<f64>().is_ok() && exponent.parse::<u8>().is_ok()
+        });
     if is_rounded {
         return Err(format!(
             "a spreadsheet has rounded the key {}: format that column as text",
@@ -359,103 +396,4 @@ fn check_key(key: &str) -> Result<(), String> {
         ));
     }
     Ok(())
-}
-
-#[derive(Clone, Copy, PartialEq)]
-enum State {
-    Between,
-    Plain,
-    Quoted,
-    /// After a quote within a quoted cell: its end, or the first of two.
-    Closed,
-    Comment,
-}
-
-/// Rejects misplaced quotes, with which `csv` would silently merge rows. Also turns every line end outside of quotes into `\n`.
-struct Quotes<R> {
-    inner: R,
-    delimiter: u8,
-    trims: bool,
-    comment: Option<u8>,
-    state: State,
-    after_return: bool,
-    line: u64,
-    /// The line of the last opening quote.
-    opened: u64,
-    /// Of the current record.
-    bytes: usize,
-    /// The blanks after the text of an unquoted cell so far. They are dropped if the cell ends with them.
-    blanks: Vec<u8>,
-    /// The bytes to pass on.
-    kept: VecDeque<u8>,
-}
-
-impl<R> Quotes<R> {
-    /// Returns the byte to pass on.
-    fn step(&mut self, byte: u8) -> io::Result<Option<u8>> {
-        let is_line_feed_of_pair =
-            std::mem::replace(&mut self.after_return, byte == b'\r') && byte == b'\n';
-        let is_end = matches!(byte, b'\r' | b'\n');
-        self.line += u64::from(is_end && !is_line_feed_of_pair);
-        self.bytes += 1;
-        self.state = match (self.state, byte) {
-            (State::Quoted, _) if self.bytes > RECORD_BYTES_MAX => return Err(self.unclosed()),
-            _ if self.bytes > RECORD_BYTES_MAX => {
-                return Err(io::Error::other(format!("line {} is too long", self.line)));
-            }
-            (State::Quoted, b'"') => State::Closed,
-            (State::Quoted, _) | (State::Closed, b'"') => State::Quoted,
-            _ if is_end => {
-                (self.state, self.bytes) = (State::Between, 0);
-                return Ok((!is_line_feed_of_pair).then_some(b'\n'));
-            }
-            (state, _)
-                if state == State::Comment || (self.bytes == 1 && Some(byte) == self.comment) =>
-            {
-                self.state = State::Comment;
-                return Ok(None);
-            }
-            _ if byte == self.delimiter => State::Between,
-            (State::Between | State::Closed, b' ' | b'\t') if self.trims => return Ok(None),
-            (State::Plain, b' ' | b'\t') if self.trims => {
-                self.blanks.push(byte);
-                return Ok(None);
-            }
-            (State::Between, b'"') => {
-                self.opened = self.line;
-                State::Quoted
-            }
-            (State::Closed, _) => {
-                let (opened, line) = (self.opened, self.line);
-                return Err(io::Error::other(format!(
-                    "line {opened}: text follows a quoted cell's end in line {line}: write a quote within a cell twice"
-                )));
-            }
-            (State::Between | State::Plain | State::Comment, _) => State::Plain,
-        };
-        Ok(Some(byte))
-    }
-
-    fn unclosed(&self) -> io::Error {
-        io::Error::other(format!("line {}: a quote is never closed", self.opened))
-    }
-}
-
-impl<R: Read> Read for Quotes<R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.kept.is_empty() {
-            let read = match self.inner.read(buffer)? {
-                0 if self.state == State::Quoted => return Err(self.unclosed()),
-                0 => break,
-                read => read,
-            };
-            for byte in buffer.iter().take(read) {
-                let Some(byte) = self.step(*byte)? else { continue };
-                let is_within_cell = self.state == State::Plain;
-                self.kept.extend(self.blanks.drain(..).filter(|_| is_within_cell));
-                self.kept.push_back(byte);
-            }
-        }
-        self.kept.read(buffer)
-    }
 }

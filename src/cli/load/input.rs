@@ -14,6 +14,7 @@ use tokio::task::JoinHandle;
 use super::decoded::decode;
 use super::duplicates::{Duplicates, Repeats};
 use super::rows::{Expiry, Format, Layout, Row, Sink, excerpt};
+use super::template::describe_mistyped;
 use super::{csv, json};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::StatusLine;
@@ -123,11 +124,12 @@ impl Input {
                 count: 0,
                 remarks: BTreeMap::new(),
                 duplicates,
+                mistyped: None,
             };
             parse(file, &layout, &mut batcher)?;
             batcher.flush()?;
-            let remarks =
-                batcher.remarks.iter().map(|(about, count)| format!("{about}: {count}")).collect();
+            let remarks = batcher.remarks.iter().map(|(about, count)| format!("{about}: {count}"));
+            let remarks = remarks.chain(batcher.mistyped).collect();
             let duplicates = batcher
                 .duplicates
                 .map_or(Ok(None), Duplicates::find)
@@ -218,6 +220,8 @@ struct Batcher<'b> {
     count: u64,
     remarks: BTreeMap<&'static str, u64>,
     duplicates: Option<Duplicates>,
+    /// The first warning about the type of a field.
+    mistyped: Option<String>,
 }
 
 impl Batcher<'_> {
@@ -237,7 +241,9 @@ impl Sink for Batcher<'_> {
                 "the key is empty: choose another with --key-field or --key-template".to_owned()
             );
         }
-        row.key = [self.layout.prefix.as_bytes(), &row.key].concat().into();
+        if !self.layout.prefix.is_empty() {
+            row.key = [self.layout.prefix.as_bytes(), &row.key].concat().into();
+        }
         Key::parse(row.key.clone())
             .map_err(|error| format!("{error}, unlike {}", excerpt(&row.key)))?;
         row.expiry = row.expiry.or(self.layout.ttl.map(Expiry::Ttl));
@@ -272,5 +278,9 @@ impl Sink for Batcher<'_> {
 
     fn remark(&mut self, about: &'static str) {
         *self.remarks.entry(about).or_default() += 1;
+    }
+
+    fn mistyped(&mut self, part: &str) {
+        self.mistyped.get_or_insert_with(|| format!("warning: {}", describe_mistyped(part)));
     }
 }

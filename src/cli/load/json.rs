@@ -1,7 +1,6 @@
 //! Reads JSON, JSON lines and the exports of other stores, one record at a time.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, BufRead, Read};
 
@@ -13,9 +12,8 @@ use serde::de::{
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
-use super::rows::{
-    Expiry, Format, KeySource, Layout, RECORD_BYTES_MAX, Row, Sink, excerpt, find_field, position,
-};
+use super::json_fields::{Fields, key_of, stored};
+use super::rows::{Expiry, Format, KeySource, Layout, RECORD_BYTES_MAX, Row, Sink, excerpt};
 use super::wrapped::Wrapped;
 
 type Result<T> = std::result::Result<T, String>;
@@ -115,36 +113,6 @@ struct Parser<'p> {
     count: u64,
 }
 
-/// The fields of an object, and a name that occurs twice.
-#[derive(Default)]
-struct Fields<'de>(BTreeMap<String, &'de RawValue>, Option<String>);
-
-impl<'de> Deserialize<'de> for Fields<'de> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> std::result::Result<Self, D::Error> {
-        deserializer.deserialize_map(Fields::default())
-    }
-}
-
-impl<'de> Visitor<'de> for Fields<'de> {
-    type Value = Self;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(
-        mut self,
-        mut members: A,
-    ) -> std::result::Result<Self, A::Error> {
-        while let Some((name, value)) = members.next_entry::<String, _>()? {
-            if self.0.insert(name.clone(), value).is_some() {
-                self.1 = Some(name);
-            }
-        }
-        Ok(self)
-    }
-}
-
 #[derive(Deserialize)]
 struct EtcdRecord {
     key: String,
@@ -187,9 +155,9 @@ impl Parser<'_> {
             .map_err(serde_json::Error::io)?
             > 0
             && line.ends_with(b"\n")
-            && let Ok(record) = kvdb_core::kv::json::parse(&line)
+            && let Some((record, fields)) = str::from_utf8(&line).ok().and_then(parse_line)
         {
-            self.take::<serde_json::Error>(None, record)?;
+            self.take::<serde_json::Error>(None, record, fields)?;
             place.line.set(place.line.get() + 1);
             line.clear();
         }
@@ -198,19 +166,20 @@ impl Parser<'_> {
             io::repeat(b'\n').take(place.line.get() - 1).chain(Counted(line.chain(text), place));
         serde_json::Deserializer::from_reader(rest)
             .into_iter::<Box<RawValue>>()
-            .try_for_each(|record| self.take(None, &record?))
+            .try_for_each(|record| self.take(None, record?.get(), None))
     }
 
-    /// Takes an element of an array, or a member of an object.
+    /// Takes an element of an array, or a member of an object, with its fields if they are parsed already.
     fn take<E: de::Error>(
         &mut self,
         name: Option<String>,
-        record: &RawValue,
+        record: &str,
+        fields: Option<Fields<'_>>,
     ) -> std::result::Result<(), E> {
         self.place.bytes.set(0);
         self.count += 1;
-        let line = self.place.line.get()
-            - memchr::memchr_iter(b'\n', record.get().as_bytes()).count() as u64;
+        let line =
+            self.place.line.get() - memchr::memchr_iter(b'\n', record.as_bytes()).count() as u64;
         let row = match (self.format, name.clone()) {
             (Format::Etcd, _) => self.etcd(line, record),
             (Format::Consul, _) => self.consul(line, record),
@@ -218,14 +187,14 @@ impl Parser<'_> {
                 self.sink.remark("missing keys, which are skipped");
                 return Ok(());
             }
-            (Format::Cloudflare, name) if name.is_none() || record.get().starts_with('{') => {
+            (Format::Cloudflare, name) if name.is_none() || record.starts_with('{') => {
                 self.cloudflare(line, name, record)
             }
-            (_, Some(name)) if name == "header" && record.get().contains("\"cluster_id\"") => {
+            (_, Some(name)) if name == "header" && record.contains("\"cluster_id\"") => {
                 Err(other_format("etcd"))
             }
             (_, Some(name)) => stored(record).map(|value| Row::new(line, name, value)),
-            (_, None) => self.record(line, record),
+            (_, None) => self.record(line, record, fields),
         };
         row.and_then(|row| self.sink.row(row)).map_err(|problem| {
             let key = self.key_to_show(name, record).map(|key| format!(" (key {})", excerpt(&key)));
@@ -234,16 +203,14 @@ impl Parser<'_> {
     }
 
     /// The key of a record that is rejected. Its line says little if the whole file is one.
-    fn key_to_show(&self, name: Option<String>, record: &RawValue) -> Option<Vec<u8>> {
+    fn key_to_show(&self, name: Option<String>, record: &str) -> Option<Vec<u8>> {
         if self.layout.key_template.is_some() {
             return None;
         }
         let of_record = || {
-            let Fields(fields, _) = serde_json::from_str(record.get()).ok()?;
-            let (_, key) = fields
-                .iter()
-                .find(|(name, _)| name.eq_ignore_ascii_case(self.layout.key_field()))?;
-            key_of(key).ok()
+            let fields: Fields<'_> = serde_json::from_str(record).ok()?;
+            let is_key = |name: &&str| name.eq_ignore_ascii_case(self.layout.key_field());
+            key_of(fields.at(fields.names().iter().position(is_key)?)).ok()
         };
         let key = name.or_else(of_record).filter(|key| !key.is_empty())?;
         Some(base64(&key).ok().filter(|_| self.format == Format::Etcd).unwrap_or(key.into()))
@@ -255,9 +222,9 @@ impl Parser<'_> {
     }
 
     /// Reads an object with a key field, or a pair.
-    fn record(&mut self, line: u64, record: &RawValue) -> Result<Row> {
-        if record.get().starts_with('[')
-            && let Ok((key, value)) = serde_json::from_str::<(&RawValue, &RawValue)>(record.get())
+    fn record(&mut self, line: u64, record: &str, fields: Option<Fields<'_>>) -> Result<Row> {
+        if record.starts_with('[')
+            && let Ok((key, value)) = serde_json::from_str::<(&RawValue, &RawValue)>(record)
         {
             return match (key.get(), value.get()) {
                 ("\"key\"", "\"value\"") if line == 1 => {
@@ -269,18 +236,19 @@ impl Parser<'_> {
                 _ if self.layout.key_template.is_some() => {
                     Err("a pair [KEY, VALUE] has no fields: omit --key-template".to_owned())
                 }
-                _ => Ok(Row::new(line, key_of(key)?, stored(value)?)),
+                (key, value) => Ok(Row::new(line, key_of(key)?, stored(value)?)),
             };
         }
-        let Fields(fields, repeated) = serde_json::from_str(record.get())
+        let fields = fields
+            .map_or_else(|| serde_json::from_str(record), Ok)
             .map_err(|_| "a record is an object, or a pair [KEY, VALUE]")?;
-        if let Some(name) = repeated {
+        if let Some(name) = fields.repeated() {
             return Err(format!(
                 "the record has the field {} twice",
                 super::rows::excerpt(name.as_bytes())
             ));
         }
-        let has = |name: &str| fields.contains_key(name);
+        let has = |name: &str| fields.get(name).is_some();
         let has_template = self.layout.key_template.is_some();
         let is_open =
             !has_template && self.layout.value_field.is_none() && !self.layout.whole_record;
@@ -297,10 +265,9 @@ impl Parser<'_> {
         } else if has("export") && !has_template && !has(self.layout.key_field()) {
             return Err("this is an export of KVdb: use `kvdb bucket import`".to_owned());
         }
-        let (key, value) =
-            self.layout.choose(&fields.keys().map(String::as_str).collect::<Vec<_>>())?;
-        let field = |index: usize| fields.values().nth(index).copied().unwrap_or(record);
-        if is_open && value.is_none() && fields.len() == 1 {
+        let names = fields.names();
+        let (key, value) = self.layout.choose(&names)?;
+        if is_open && value.is_none() && names.len() == 1 {
             return Err("the record has a key, but no value".to_owned());
         }
         if *self.has_values.get_or_insert(value.is_some()) != value.is_some() {
@@ -310,15 +277,17 @@ impl Parser<'_> {
             );
         }
         let key = match key {
-            KeySource::Field(index) => key_of(field(index))?,
+            KeySource::Field(index) => key_of(fields.at(index))?.into_bytes(),
             KeySource::Template(template) => {
-                template.key(self.count, |path| key_at(&fields, path))?
+                let (key, mistyped) = template.key(self.count, &fields)?;
+                mistyped.filter(|_| value.is_none()).inspect(|part| self.sink.mistyped(part));
+                key
             }
         };
-        Ok(Row::new(line, key, stored(value.map_or(record, field))?))
+        Ok(Row::new(line, key, stored(value.map_or(record, |index| fields.at(index)))?))
     }
 
-    fn etcd(&mut self, line: u64, record: &RawValue) -> Result<Row> {
+    fn etcd(&mut self, line: u64, record: &str) -> Result<Row> {
         let EtcdRecord { key, value, lease } = decode(record, "etcd")?;
         self.has_values = self.has_values.max(Some(!value.is_empty()));
         if lease.is_some_and(|lease| lease.get().trim_matches('"') != "0")
@@ -329,7 +298,7 @@ impl Parser<'_> {
         Ok(Row::new(line, base64(&key)?, base64(&value)?))
     }
 
-    fn consul(&mut self, line: u64, record: &RawValue) -> Result<Row> {
+    fn consul(&mut self, line: u64, record: &str) -> Result<Row> {
         let ConsulRecord { key, flags, value } = decode(record, "Consul")?;
         if flags != 0 {
             self.sink.remark("warning: keys whose flags are not copied");
@@ -337,7 +306,7 @@ impl Parser<'_> {
         Ok(Row::new(line, key, base64(&value.unwrap_or_default())?))
     }
 
-    fn cloudflare(&mut self, line: u64, name: Option<String>, record: &RawValue) -> Result<Row> {
+    fn cloudflare(&mut self, line: u64, name: Option<String>, record: &str) -> Result<Row> {
         let record: CloudflareRecord = decode(record, "Cloudflare KV")?;
         if record.value.get() == "null" {
             return Err("the value is null".to_owned());
@@ -346,7 +315,7 @@ impl Parser<'_> {
             self.sink.remark("warning: keys whose metadata is not copied");
         }
         let (key, value) =
-            (name.or(record.key).ok_or("the record has no `key`")?, stored(&record.value)?);
+            (name.or(record.key).ok_or("the record has no `key`")?, stored(record.value.get())?);
         let ttl = record.expiration_ttl.map(|seconds| Expiry::Ttl(seconds as u64));
         let expiry = ttl.or(record.expiration.map(|seconds| Expiry::At((seconds * 1000.0) as u64)));
         Ok(Row {
@@ -400,7 +369,7 @@ impl<'de> Visitor<'de> for &mut Parser<'_> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut records: A) -> std::result::Result<(), A::Error> {
         while let Some(record) = records.next_element::<Box<RawValue>>()? {
-            self.take(None, &record)?;
+            self.take(None, record.get(), None)?;
         }
         Ok(())
     }
@@ -434,18 +403,25 @@ impl<'de> Visitor<'de> for &mut Parser<'_> {
                     "lists of records that become one value each, unless --records names one",
                 );
             }
-            self.take(Some(name), &value)?;
+            self.take(Some(name), value.get(), None)?;
         }
         Ok(())
     }
 }
 
+/// Returns the record of a line, and its fields if it is an object. `None` unless the line is one valid record.
+fn parse_line(line: &str) -> Option<(&str, Option<Fields<'_>>)> {
+    let record = line.trim_matches([' ', '\t', '\r', '\n']);
+    match record.starts_with('{') {
+        true => Some((record, Some(serde_json::from_str(record).ok()?))),
+        false => serde_json::from_str::<IgnoredAny>(record).ok().map(|_| (record, None)),
+    }
+}
+
 /// Returns true for wrangler's remote and local forms of a key that does not exist.
-fn is_missing(record: &RawValue) -> bool {
-    let has_no_value = |Fields(fields, _)| {
-        fields.get("value").is_some_and(|value: &&RawValue| value.get() == "null")
-    };
-    record.get() == "null" || serde_json::from_str(record.get()).is_ok_and(has_no_value)
+fn is_missing(record: &str) -> bool {
+    let has_no_value = |fields: Fields<'_>| fields.get("value") == Some("null");
+    record == "null" || serde_json::from_str(record).is_ok_and(has_no_value)
 }
 
 fn other_format(name: &str) -> String {
@@ -454,8 +430,8 @@ fn other_format(name: &str) -> String {
     )
 }
 
-fn decode<T: DeserializeOwned>(record: &RawValue, store: &str) -> Result<T> {
-    serde_json::from_str(record.get()).map_err(|error| {
+fn decode<T: DeserializeOwned>(record: &str, store: &str) -> Result<T> {
+    serde_json::from_str(record).map_err(|error| {
         format!(
             "this is no record of {store}: {}",
             error.to_string().split(" at line ").next().unwrap_or_default()
@@ -465,75 +441,4 @@ fn decode<T: DeserializeOwned>(record: &RawValue, store: &str) -> Result<T> {
 
 fn base64(text: &str) -> Result<Vec<u8>> {
     BASE64_STANDARD.decode(text).map_err(|error| format!("a field is not base64: {error}"))
-}
-
-/// Returns the part of a key at a path, which is written as in an index. A field whose own name is the path takes precedence.
-fn key_at(fields: &BTreeMap<String, &RawValue>, path: &str) -> Result<String> {
-    let names: Vec<_> = fields.keys().map(String::as_str).collect();
-    let (name, rest) = match position(&names, path) {
-        Some(_) => (path.to_owned(), None),
-        None => first_name(path),
-    };
-    let index = find_field(&names, &name, "--key-template")?;
-    key_below(&name, fields.values().nth(index).copied().unwrap_or(RawValue::NULL), rest)
-}
-
-/// Continues a path in the value of the field `name`.
-fn key_below(name: &str, value: &RawValue, path: Option<&str>) -> Result<String> {
-    let Some(path) = path else { return key_of(value) };
-    if let Ok(items) = serde_json::from_str::<Vec<&RawValue>>(value.get()) {
-        let (place, rest) = first_name(path);
-        let item = place.parse().ok().and_then(|place: usize| items.get(place));
-        let missing = || {
-            format!(
-                "the list `{name}` has no item `{place}`: choose a position from 0 with --key-template"
-            )
-        };
-        return key_below(name, item.ok_or_else(missing)?, rest);
-    }
-    match serde_json::from_str::<Fields<'_>>(value.get()) {
-        Ok(Fields(inner, None)) => key_at(&inner, path),
-        Ok(_) => Err(format!("`{name}` has a field twice")),
-        Err(_) => {
-            Err(format!("`{name}` is not an object: choose another field with --key-template"))
-        }
-    }
-}
-
-fn first_name(path: &str) -> (String, Option<&str>) {
-    match (kvdb_core::kv::index::quoted_name(path), path.split_once('.')) {
-        (Some((name, rest)), _) => (name, rest.strip_prefix('.')),
-        (None, Some((name, rest))) => (name.to_owned(), Some(rest)),
-        (None, None) => (path.to_owned(), None),
-    }
-}
-
-fn key_of(value: &RawValue) -> Result<String> {
-    match value.get().as_bytes().first() {
-        Some(b'"' | b'-' | b'0'..=b'9') => stored(value),
-        _ => Err(format!(
-            "a key is a string or a number, not {}: choose another or a nested field with --key-template",
-            super::rows::excerpt(value.get().as_bytes())
-        )),
-    }
-}
-
-/// The text of a string, or else JSON without whitespace. Numbers keep their digits.
-fn stored(value: &RawValue) -> Result<String> {
-    if value.get().starts_with('"') {
-        return serde_json::from_str(value.get())
-            .map_err(|_| "a string has half of a surrogate pair".to_owned());
-    }
-    if memchr::memchr3(b' ', b'\n', b'\t', value.get().as_bytes()).is_none()
-        && memchr::memchr(b'\r', value.get().as_bytes()).is_none()
-    {
-        return Ok(value.get().to_owned());
-    }
-    let (mut is_string, mut is_escaped) = (false, false);
-    let is_kept = |c: &char| {
-        is_string ^= *c == '"' && !is_escaped;
-        is_escaped = *c == '\\' && !is_escaped;
-        is_string || !c.is_ascii_whitespace()
-    };
-    Ok(value.get().chars().filter(is_kept).collect())
 }

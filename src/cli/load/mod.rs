@@ -12,12 +12,15 @@ mod decoded;
 mod duplicates;
 mod input;
 mod json;
+mod json_fields;
 mod number;
+mod quotes;
 mod rows;
 mod target;
 mod template;
 #[cfg(test)]
 mod tests;
+mod vacancy;
 mod wrapped;
 
 use clap::Args;
@@ -28,6 +31,7 @@ use self::coverage::Coverage;
 use self::input::Input;
 use self::rows::{Layout, Row};
 use self::target::{Existing, Present, Target};
+use self::vacancy::Vacancy;
 use super::terminal::error::CliError;
 use super::terminal::io::{StatusLine, note, report, unless_stopped};
 use super::terminal::key_encoding::bucket_name;
@@ -144,16 +148,12 @@ impl Load {
         let mut indexes = self.indexes(target).await?;
         let (mut batches, progress) = (input.read(true)?, StatusLine::alone());
         let (mut tally, mut first, mut largest) = (Tally::default(), None, None::<Row>);
-        let mut wrong_type = None;
+        let mut vacancy = Vacancy::default();
         while let Some(rows) = batches.next().await {
-            if let Some(template) = &self.layout.key_template {
-                wrong_type = wrong_type
-                    .or_else(|| rows.iter().find_map(|row| template.check_types(&row.value)));
-            }
             let present = if self.overwrite && !self.dry_run {
                 Vec::new()
             } else {
-                target.compare(&rows).await?
+                vacancy.compare(target, &rows).await?
             };
             tally.add(&rows, &present);
             indexes.iter_mut().for_each(|index| index.add(&rows));
@@ -164,7 +164,7 @@ impl Load {
         drop(progress);
         let read = batches.finish().await?;
         read.remarks.iter().for_each(|remark| note(remark));
-        wrong_type.inspect(|warning| note(&format!("warning: {warning}")));
+
         let duplicates = match read.duplicates {
             Some(found) => Some(input.describe(&found).await?),
             None => None,

@@ -142,6 +142,8 @@ pub(super) trait Sink {
     fn row(&mut self, row: Row) -> Result<(), String>;
     /// Counts something that is not loaded as the file has it.
     fn remark(&mut self, about: &'static str);
+    /// Notes a typed part of the key whose field is stored with the other type.
+    fn mistyped(&mut self, _part: &str) {}
 }
 
 pub(super) fn excerpt(bytes: &[u8]) -> String {
@@ -152,7 +154,11 @@ pub(super) fn excerpt(bytes: &[u8]) -> String {
 
 /// Finds a field by its name, or else by another case of it.
 pub(super) fn position(names: &[&str], wanted: &str) -> Option<usize> {
-    let loosely = || names.iter().position(|name| name.to_lowercase() == wanted.to_lowercase());
+    let is_alike = |name: &&str| match name.is_ascii() && wanted.is_ascii() {
+        true => name.eq_ignore_ascii_case(wanted),
+        false => name.to_lowercase() == wanted.to_lowercase(),
+    };
+    let loosely = || names.iter().position(is_alike);
     names.iter().position(|name| *name == wanted).or_else(loosely)
 }
 

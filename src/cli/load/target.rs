@@ -10,7 +10,7 @@ use serde::de::IgnoredAny;
 
 use super::rows::{Expiry, Row, excerpt};
 use crate::cli::client::retry;
-use crate::cli::client::{Client, ClientError, Entry};
+use crate::cli::client::{Client, ClientError, Entry, ListOptions};
 use crate::cli::terminal::error::CliError;
 
 type Result<T> = std::result::Result<T, CliError>;
@@ -58,6 +58,14 @@ impl Target<'_> {
             // The next request reports any other problem.
             Err(_) => Ok(Some(Vec::new())),
         }
+    }
+
+    /// Returns true if a list shows that no key has this prefix.
+    pub(super) async fn is_vacant(&self, prefix: &[u8]) -> bool {
+        let options =
+            ListOptions { prefix: prefix.into(), limit: Some(1), ..ListOptions::default() };
+        let listed = self.client.list(self.bucket, &options).await;
+        listed.is_ok_and(|(keys, cursor)| keys.is_empty() && cursor.is_none())
     }
 
     pub(super) async fn compare(&self, rows: &[Row]) -> Result<Vec<Present>> {

@@ -1,9 +1,9 @@
 //! Builds keys from the fields and the number of a record.
 
-use std::cell::LazyCell;
+use std::borrow::Cow;
+use std::io::Write;
 
 use kvdb_core::kv::key_parts;
-use serde_json::Value;
 
 /// The argument of `--key-template`.
 #[derive(Clone, Debug)]
@@ -59,71 +59,79 @@ impl Template {
         })
     }
 
-    /// Warns if a stored record has a field of another type than its part of the key. A script would build another key from it.
-    pub(super) fn check_types(&self, value: &[u8]) -> Option<String> {
-        let record = LazyCell::new(|| serde_json::from_slice::<Value>(value).unwrap_or_default());
-        self.0.iter().find_map(|part| {
-            let Part::Field(name) = part else { return None };
-            let (name, kind) = split_type(name)?;
-            let nested = || record.pointer(&format!("/{}", name.replace('.', "/")));
-            let (stored, remedy) = match (kind, record.get(name).or_else(nested)?) {
-                ("integer", Value::String(_)) => ("text", format!("write {{{name}:string}}, or convert the field in the file")),
-                ("string", Value::Number(_)) => ("a number", format!("write {{{name}:integer}}, or store the field as text")),
-                _ => return None,
-            };
-            Some(format!(
-                "`{name}` is stored as {stored}, but its part of the key has the type {kind}, so `kvdb.key` builds another key from the record: {remedy}"
-            ))
-        })
-    }
-
-    /// Builds the key of a record. `field` returns the text of one of its fields.
+    /// Builds the key of a record. Also returns the first typed part whose field is stored with the other type.
     pub(super) fn key(
         &self,
         number: u64,
-        field: impl Fn(&str) -> Result<String, String>,
-    ) -> Result<String, String> {
-        let mut key = String::new();
+        record: &impl Record,
+    ) -> Result<(Vec<u8>, Option<&str>), String> {
+        let (mut key, mut mistyped) = (Vec::with_capacity(32), None);
         for part in &self.0 {
             match part {
-                Part::Text(text) => key.push(*text),
-                Part::Number(width) => key.push_str(&format!("{number:0width$}", width = *width)),
-                Part::Field(name) => key.push_str(
-                    &field(name).or_else(|missing| typed(name, &field).unwrap_or(Err(missing)))?,
-                ),
+                Part::Text(text) => key.extend(text.encode_utf8(&mut [0; 4]).as_bytes()),
+                Part::Number(width) => _ = write!(key, "{number:0width$}", width = *width),
+                // A field that has the whole name comes first.
+                Part::Field(part) => match split_type(part).filter(|_| !record.has(part)) {
+                    None => key.extend(record.field(part)?.text.as_bytes()),
+                    Some((name, kind)) => {
+                        let Field { text, is_number } = record.field(name)?;
+                        push_typed(&mut key, name, kind, &text)?;
+                        if is_number != (kind == "integer") {
+                            mistyped.get_or_insert(part.as_str());
+                        }
+                    }
+                },
             }
         }
-        Ok(key)
+        Ok((key, mistyped))
     }
+}
+
+/// The fields from which a template builds a key.
+pub(super) trait Record {
+    /// Unlike [`Record::field`], this does not spend time on a message.
+    fn has(&self, name: &str) -> bool;
+    fn field(&self, name: &str) -> Result<Field<'_>, String>;
+}
+
+pub(super) struct Field<'r> {
+    pub(super) text: Cow<'r, str>,
+    /// True if the whole record would store it as a number.
+    pub(super) is_number: bool,
 }
 
 pub(super) fn split_type(name: &str) -> Option<(&str, &str)> {
     name.rsplit_once(':').filter(|(_, kind)| matches!(*kind, "integer" | "string"))
 }
 
-/// Formats `{NAME:integer}` or `{NAME:string}` as `kvdb.key` does. A field that has this whole name comes first.
-fn typed(
-    name: &str,
-    field: impl Fn(&str) -> Result<String, String>,
-) -> Option<Result<String, String>> {
-    let (name, kind) = split_type(name)?;
-    Some(field(name).and_then(|text| {
-        let mut part = Vec::new();
-        match (kind, text.trim().parse::<i64>()) {
-            ("string", _) => key_parts::push_text(&mut part, text.as_bytes()),
-            (_, Ok(int @ 0..)) => key_parts::push_digits(&mut part, int.unsigned_abs()),
-            // As text, `7.0` would get a key that no script looks for.
-            _ if text.contains('.') && text.trim().parse::<f64>().is_ok() => {
-                return Err(format!(
-                    "`{name}` is no whole number from 0: write it without a decimal point"
-                ));
-            }
-            _ => {
-                return Err(format!(
-                    "`{name}` is no whole number from 0: correct it, or write {{{name}:string}}"
-                ));
-            }
+/// The warning about a typed part whose field is stored with the other type.
+pub(super) fn describe_mistyped(part: &str) -> String {
+    let (name, kind) = split_type(part).unwrap_or_default();
+    let (stored, remedy) = match kind {
+        "integer" => ("text", format!("write {{{name}:string}}, or convert the field in the file")),
+        _ => ("a number", format!("write {{{name}:integer}}, or store the field as text")),
+    };
+    format!(
+        "`{name}` is stored as {stored}, but its part of the key has the type {kind}, so `kvdb.key` builds another key from the record: {remedy}"
+    )
+}
+
+/// Formats `{NAME:integer}` or `{NAME:string}` as `kvdb.key` does.
+fn push_typed(key: &mut Vec<u8>, name: &str, kind: &str, text: &str) -> Result<(), String> {
+    match (kind, text.trim().parse::<i64>()) {
+        ("string", _) => key_parts::push_text(key, text.as_bytes()),
+        (_, Ok(int @ 0..)) => key_parts::push_digits(key, int.unsigned_abs()),
+        // As text, `7.0` would get a key that no script looks for.
+        _ if text.contains('.') && text.trim().parse::<f64>().is_ok() => {
+            return Err(format!(
+                "`{name}` is no whole number from 0: write it without a decimal point"
+            ));
         }
-        Ok(String::from_utf8_lossy(&part).into_owned())
-    }))
+        _ => {
+            return Err(format!(
+                "`{name}` is no whole number from 0: correct it, or write {{{name}:string}}"
+            ));
+        }
+    }
+    Ok(())
 }

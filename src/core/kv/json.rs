@@ -1,5 +1,7 @@
 //! Keys and values as JSON text. A value that is a number is written without quotes and keeps all its digits.
 
+use std::borrow::Cow;
+
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::value::RawValue;
@@ -8,8 +10,9 @@ use super::number::Number;
 
 /// Appends a JSON string. Bytes that are not UTF-8 become U+FFFD, because JSON cannot represent them.
 pub fn push_string(text: &mut Vec<u8>, bytes: &[u8]) {
-    let string = String::from_utf8_lossy(bytes);
-    text.extend_from_slice(serde_json::Value::from(string).to_string().as_bytes());
+    // `from_utf8` is several times faster than the lossy conversion.
+    let string = str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::from);
+    serde_json::to_writer(text, &string).expect("a vector takes any string");
 }
 
 /// Appends a value: a number unchanged, anything else as a string.
@@ -45,6 +48,31 @@ pub fn push_field(text: &mut Vec<u8>, name: &str, value: &[u8]) {
 /// Like `serde_json::from_slice`, but validates UTF-8 once instead of once per string.
 pub fn parse<'a, T: serde::Deserialize<'a>>(text: &'a [u8]) -> serde_json::Result<T> {
     std::str::from_utf8(text).map_or_else(|_| serde_json::from_slice(text), serde_json::from_str)
+}
+
+/// Removes the blanks between the tokens of valid JSON. Numbers keep their spelling, which `serde_json::Value` would lose.
+pub fn without_blanks(json: &str) -> String {
+    let (mut text, mut kept, mut at) = (String::with_capacity(json.len()), 0, 0);
+    let bytes = json.as_bytes();
+    while let Some(byte) = bytes.get(at) {
+        at += 1;
+        if *byte == b'"' {
+            while let Some(found) =
+                bytes.get(at..).and_then(|rest| memchr::memchr2(b'"', b'\\', rest))
+            {
+                let is_escape = bytes.get(at + found) == Some(&b'\\');
+                at += found + 1 + usize::from(is_escape);
+                if !is_escape {
+                    break;
+                }
+            }
+        } else if byte.is_ascii_whitespace() {
+            text.extend(json.get(kept..at - 1));
+            kept = at;
+        }
+    }
+    text.extend(json.get(kept..));
+    text
 }
 
 /// Ends the line of JSON that begins at `start`. U+0085, U+2028 and U+2029 are escaped: some clients split lines there too.
