@@ -20,6 +20,7 @@ pub(super) mod live;
 pub(super) mod logs;
 pub(super) mod migrations;
 pub(super) mod moves;
+mod operation_fields;
 mod owner;
 pub(super) mod prefix;
 pub(super) mod push;

@@ -1,6 +1,6 @@
 //! `POST /BUCKET`: several operations on keys, all or nothing.
 
-use std::collections::BTreeMap;
+use std::borrow::Cow;
 use std::fmt;
 
 use base64::Engine;
@@ -9,6 +9,7 @@ use bytes::Bytes;
 use kvdb_core::api::data::{Field, OPERATIONS};
 use kvdb_core::api::paths;
 use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::json::without_blanks;
 use kvdb_core::kv::limits::BATCH_OPERATIONS_MAX;
 use kvdb_core::kv::{BatchOperation, Key, Lifetime, Number, Operation};
 use kvdb_core::text::without_bom;
@@ -16,9 +17,9 @@ use kvdb_engine::eval::BucketRequest;
 use serde::de::{Error as _, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
-use smol_str::SmolStr;
 
 use super::keys::{TTL_FORM, parse_ttl, with_initial_ttl};
+use super::operation_fields::OperationFields;
 use crate::request::body::RequestBody;
 use crate::request::head::RequestHead;
 use crate::request::idempotency::read_idempotency_key;
@@ -33,7 +34,7 @@ struct Body<'a> {
     ignored: Result<Ignored>,
 }
 
-impl<'de: 'a, 'a> Deserialize<'de> for Body<'a> {
+impl<'de> Deserialize<'de> for Body<'de> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> std::result::Result<Self, D::Error> {
         struct Object;
         impl<'de> Visitor<'de> for Object {
@@ -67,16 +68,13 @@ impl<'de: 'a, 'a> Deserialize<'de> for Body<'a> {
 
 /// The operations as they were sent. The limits are checked while the body is parsed: parsed as a whole, a
 /// large body of nonsense would take many times its size in memory.
-struct Operations<'a>(Vec<BTreeMap<SmolStr, &'a RawValue>>);
+struct Operations<'a>(Vec<OperationFields<'a>>);
 
-/// Maximum fields of an operation.
-const FIELDS_MAX: usize = 6;
-
-impl<'de: 'a, 'a> Deserialize<'de> for Operations<'a> {
+impl<'de> Deserialize<'de> for Operations<'de> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> std::result::Result<Self, D::Error> {
         struct List;
         impl<'de> Visitor<'de> for List {
-            type Value = Vec<BTreeMap<SmolStr, &'de RawValue>>;
+            type Value = Vec<OperationFields<'de>>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("a list of operations")
@@ -87,7 +85,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for Operations<'a> {
                 mut items: A,
             ) -> std::result::Result<Self::Value, A::Error> {
                 let mut operations = Vec::new();
-                while let Some(OperationFields(fields)) = items.next_element()? {
+                while let Some(fields) = items.next_element()? {
                     if operations.len() == BATCH_OPERATIONS_MAX {
                         return Err(A::Error::custom(TOO_MANY));
                     }
@@ -97,36 +95,6 @@ impl<'de: 'a, 'a> Deserialize<'de> for Operations<'a> {
             }
         }
         deserializer.deserialize_seq(List).map(Operations)
-    }
-}
-
-/// The fields of one operation: no name twice, and at most [`FIELDS_MAX`].
-pub(crate) struct OperationFields<'a>(pub(crate) BTreeMap<SmolStr, &'a RawValue>);
-
-impl<'de: 'a, 'a> Deserialize<'de> for OperationFields<'a> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> std::result::Result<Self, D::Error> {
-        struct Fields;
-        impl<'de> Visitor<'de> for Fields {
-            type Value = BTreeMap<SmolStr, &'de RawValue>;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("an operation")
-            }
-
-            fn visit_map<A: MapAccess<'de>>(
-                self,
-                mut items: A,
-            ) -> std::result::Result<Self::Value, A::Error> {
-                let mut fields = BTreeMap::new();
-                while let Some((name, value)) = items.next_entry::<SmolStr, &'de RawValue>()? {
-                    if fields.len() == FIELDS_MAX || fields.insert(name, value).is_some() {
-                        return Err(A::Error::custom("a field twice, or too many fields"));
-                    }
-                }
-                Ok(fields)
-            }
-        }
-        deserializer.deserialize_map(Fields).map(OperationFields)
     }
 }
 
@@ -198,20 +166,20 @@ fn check_steps(operations: &Operations<'_>, value_bytes_max: usize) -> Result<Ve
 
 /// Parses an operation that is no part of a list.
 pub(crate) fn parse_step(
-    fields: &BTreeMap<SmolStr, &RawValue>,
+    fields: &OperationFields<'_>,
     value_bytes_max: usize,
 ) -> Result<BatchOperation> {
     Fields { index: None, fields }.checked_step(value_bytes_max)
 }
 
 /// One operation's fields as they were sent.
-struct Fields<'a> {
+struct Fields<'f, 'a> {
     /// Its place in a transaction.
     index: Option<usize>,
-    fields: &'a BTreeMap<SmolStr, &'a RawValue>,
+    fields: &'f OperationFields<'a>,
 }
 
-impl Fields<'_> {
+impl Fields<'_, '_> {
     fn checked_step(&self, value_bytes_max: usize) -> Result<BatchOperation> {
         let mut named = self.fields.keys().filter_map(|name| {
             let verb = name.strip_suffix("_base64").unwrap_or(name);
@@ -223,7 +191,7 @@ impl Fields<'_> {
                 "name one of set, delete, incr, expire, get, check with a key{or_run}"
             )));
         };
-        let key = if name == verb { self.string(name)?.into() } else { self.base64(name)? };
+        let key = if name == *verb { self.string(name)?.into() } else { self.base64(name)? };
         let step = self.step(verb, Key::parse(key)?, value_bytes_max)?;
         self.check_names(name, known).map(|()| step)
     }
@@ -267,7 +235,7 @@ impl Fields<'_> {
     }
 
     fn raw(&self, name: &str) -> Option<&str> {
-        self.fields.get(name).map(|raw| raw.get().trim())
+        self.fields.get(name).map(RawValue::get)
     }
 
     fn string(&self, name: &str) -> Result<String> {
@@ -283,7 +251,8 @@ impl Fields<'_> {
     }
 
     fn base64(&self, name: &str) -> Result<Vec<u8>> {
-        let bytes = BASE64_STANDARD.decode(self.string(name)?);
+        let text = borrow_string(name, self.raw(name).unwrap_or_default());
+        let bytes = BASE64_STANDARD.decode(&*text.map_err(|wrong| self.wrong(&wrong))?);
         bytes.map_err(|_| self.wrong(&format!("`{name}` is base64")))
     }
 
@@ -335,10 +304,14 @@ impl Fields<'_> {
 
 /// The text of a string; else what is wrong with the field.
 pub(crate) fn parse_string(name: &str, raw: &str) -> std::result::Result<String, String> {
+    borrow_string(name, raw).map(Cow::into_owned)
+}
+
+fn borrow_string<'r>(name: &str, raw: &'r str) -> std::result::Result<Cow<'r, str>, String> {
     // It was validated with the body, so only escapes need a second pass.
     let inner = raw.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
     if let Some(text) = inner.filter(|text| memchr::memchr(b'\\', text.as_bytes()).is_none()) {
-        return Ok(text.to_owned());
+        return Ok(text.into());
     }
     serde_json::from_str(raw).map_err(|_| match raw.starts_with('"') {
         // Every other mistake in a string was found when the body was parsed.
@@ -356,27 +329,6 @@ pub(crate) fn parse_value(name: &str, raw: &str) -> std::result::Result<Bytes, S
         true => parse_string(name, raw).map(Bytes::from),
         false => Ok(without_blanks(raw).into()),
     }
-}
-
-/// JSON without the blanks between its tokens. Numbers keep their spelling, which `serde_json::Value` would
-/// lose.
-fn without_blanks(json: &str) -> String {
-    let (mut text, mut in_string, mut escaped) = (String::with_capacity(json.len()), false, false);
-    for c in json.chars() {
-        if in_string || !c.is_ascii_whitespace() {
-            text.push(c);
-        }
-        match c {
-            '"' if !escaped => in_string = !in_string,
-            '\\' if in_string => {
-                escaped = !escaped;
-                continue;
-            }
-            _ => {}
-        }
-        escaped = false;
-    }
-    text
 }
 
 #[cfg(test)]

@@ -21,10 +21,9 @@ use sha2::{Digest, Sha256};
 use smol_str::SmolStr;
 
 use super::response::Kind;
+use crate::handlers::operation_fields::OperationFields;
 use crate::handlers::script_call::{script_headers, script_vars};
-use crate::handlers::transaction::{
-    OperationFields, parse_list, parse_step, parse_string, parse_value,
-};
+use crate::handlers::transaction::{parse_list, parse_step, parse_string, parse_value};
 use crate::request::head::RequestHead;
 use crate::request::idempotency::{bind_to_script, read_retention};
 use crate::request::names::is_dry_run;
@@ -76,7 +75,7 @@ impl Parser {
     }
 
     pub(super) fn parse(&self, line: &Bytes) -> Result<(Kind, executor::Call)> {
-        let OperationFields(mut fields) = json::parse(line).map_err(|e| {
+        let mut fields: OperationFields<'_> = json::parse(line).map_err(|e| {
             Error::invalid(match e.is_data() {
                 // The reason could quote a value of any length.
                 true => format!("a call is an object of JSON: see column {}", e.column()),
@@ -99,7 +98,7 @@ impl Parser {
             None => None,
         };
         let credential = self.credential.clone();
-        if fields.contains_key("run") {
+        if fields.get("run").is_some() {
             let call = self.script_call(&fields)?.of_kind(CallKind::BatchLine);
             let vars = self.vars.iter().filter(|(name, _)| *name != REMOTE_ADDR);
             let context =
@@ -120,10 +119,10 @@ impl Parser {
         Ok((Kind::Operations, (request, once)))
     }
 
-    fn script_call(&self, fields: &BTreeMap<SmolStr, &RawValue>) -> Result<ScriptCall> {
+    fn script_call(&self, fields: &OperationFields<'_>) -> Result<ScriptCall> {
         let (mut name, mut vars, mut body) = (None, self.vars.clone(), Bytes::new());
-        for (field, raw) in fields {
-            match field.as_str() {
+        for (field, raw) in fields.iter() {
+            match field {
                 "run" => name = Some(ScriptName::parse(&string(field, raw)?)?),
                 "params" => Self::add_params(&mut vars, raw)?,
                 "body" => body = parse_value(field, raw.get()).map_err(Error::invalid)?,
@@ -175,10 +174,10 @@ impl Parser {
     }
 
     /// A digest of everything that a line asks for. The order of the fields does not matter.
-    fn digest(&self, fields: &BTreeMap<SmolStr, &RawValue>) -> [u8; 32] {
+    fn digest(&self, fields: &OperationFields<'_>) -> [u8; 32] {
         let mut hash = Sha256::new();
         let path = [("", self.scripts.as_str())];
-        let fields = fields.iter().map(|(name, raw)| (name.as_str(), raw.get()));
+        let fields = fields.iter().map(|(name, raw)| (name, raw.get()));
         for text in path.into_iter().chain(fields).flat_map(|(name, raw)| [name, raw]) {
             hash.update((text.len() as u64).to_le_bytes());
             hash.update(text);
@@ -200,9 +199,9 @@ fn string(name: &str, raw: &RawValue) -> Result<String> {
 }
 
 /// A misspelt field must not be ignored.
-fn unknown(fields: &BTreeMap<SmolStr, &RawValue>, beside: &str) -> Error {
-    let is_known = |name: &SmolStr| RUN_FIELDS.iter().any(|(own, _)| own == name);
+fn unknown(fields: &OperationFields<'_>, beside: &str) -> Error {
+    let is_known = |name: &str| RUN_FIELDS.iter().any(|(own, _)| *own == name);
     let name = fields.keys().find(|name| beside == "`txn`" || !is_known(name));
-    let name = name.map_or("", SmolStr::as_str).escape_debug();
+    let name = name.unwrap_or_default().escape_debug();
     Error::invalid(format!("`{name}` is not known beside {beside}"))
 }
