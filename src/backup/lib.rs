@@ -28,6 +28,7 @@ mod catalog;
 mod cut;
 mod encryption;
 mod export;
+mod one_bucket;
 mod parts;
 mod prune;
 mod restore;

@@ -21,7 +21,8 @@ use kvdb_replica::storage::{DataDir, Pace, PacedView, State, Tuning};
 use super::catalog::{ADD_FIRST, Base, Corruption, Range, Read, ReadError, blame};
 use super::cut::{Cut, check_clock_doubt};
 use super::export::export;
-use super::parts::{AHEAD_MS, CLOCK_ERROR_MS, Entries, ROWS_BYTES};
+use super::one_bucket::read_bucket;
+use super::parts::{AHEAD_MS, CLOCK_ERROR_MS, Entries, ROWS_BYTES, Rows};
 use super::revision::Sought;
 use super::store::Store;
 use super::timeline::{Timeline, describe_gap};
@@ -52,11 +53,13 @@ pub struct Restored {
 }
 
 /// Restores a point as the state of a new data directory, and checks every row. No node can start on it yet: it has no log.
+/// With `only`, all buckets but that one stay empty.
 /// Corrupt parts are added to `found`, and others take their place. The future is boxed, so that this crate compiles it.
 pub fn restore<'r>(
     from: &'r Store,
     timelines: &'r [Timeline],
     until: Until<'r>,
+    only: Option<&'r BucketName>,
     data: &'r Path,
     found: &'r mut Vec<Corruption>,
     progress: &'r dyn Fn(&Progress),
@@ -71,7 +74,7 @@ pub fn restore<'r>(
         loop {
             let data = DataDir::open(data)?;
             let next = next_start(timelines, &timeline);
-            match attempt(from, &timeline, next, until, &data, progress).await {
+            match attempt(from, &timeline, next, (until, only), &data, progress).await {
                 Ok(restored) => return Ok(restored),
                 Err(ReadError::Damaged(damage)) => {
                     found.push(damage.clone());
@@ -116,7 +119,7 @@ async fn attempt(
     from: &Store,
     timeline: &Timeline,
     next: Option<Moment>,
-    until: Until<'_>,
+    (until, only): (Until<'_>, Option<&BucketName>),
     data: &DataDir,
     progress: &dyn Fn(&Progress),
 ) -> Read<Restored> {
@@ -135,9 +138,9 @@ async fn attempt(
         run.add(bytes);
         progress(&run.progress());
     };
-    load(from, base, &state, count).await?;
+    load(from, base, only, &state, count).await?;
     let (mut bounds, horizon) = (upper_bounds(timeline, &ranges), timeline.horizon());
-    let (mut replay, mut log) = (Replay::new(&state)?, base.read_log(from, ranges));
+    let (mut replay, mut log) = (Replay::new(&state)?.only(only), base.read_log(from, ranges));
     let mut is_inexact = false;
     while cut.left_out.is_none()
         && let Some((range, Entries { mut entries, copied_at, .. })) = log.try_next().await?
@@ -289,17 +292,34 @@ fn count_ended(view: &(impl View + ?Sized), buckets: &[(BucketId, BucketMeta)]) 
     Ok(ended)
 }
 
-/// Loads all rows of a base, and checks them.
-async fn load(from: &Store, base: &Base, state: &State, count: impl Fn(u64)) -> Read<()> {
-    let mut totals = Totals::default();
-    for (number, part) in (1..).zip(&base.manifest.parts) {
-        let rows = base.read(from, number).await?;
+/// Loads the rows of a base, and checks them.
+async fn load(
+    from: &Store,
+    base: &Base,
+    only: Option<&BucketName>,
+    state: &State,
+    count: impl Fn(u64),
+) -> Read<()> {
+    let (mut totals, mut uncounted) =
+        (Totals::default(), (1..).zip(&base.manifest.parts).peekable());
+    let mut put = |number: usize, rows: Rows| -> Read<()> {
         totals.add(&rows).map_err(|error| blame(&base.name, error))?;
         let mut batch = state.batch();
         rows.0.into_iter().for_each(|(key, value)| batch.put(key.into(), value));
         batch.commit()?;
-        count(part.bytes);
+        while let Some((_, part)) = uncounted.next_if(|(own, _)| *own <= number) {
+            count(part.bytes);
+        }
+        Ok(())
+    };
+    if let Some(name) = only {
+        read_bucket(from, base, name, put).await?;
+    } else {
+        for number in 1..=base.manifest.parts.len() {
+            put(number, base.read(from, number).await?)?;
+        }
     }
+    uncounted.for_each(|(_, part)| count(part.bytes));
     totals.check(base)
 }
 

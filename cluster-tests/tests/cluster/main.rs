@@ -10,6 +10,7 @@ mod apps;
 mod audit;
 mod availability;
 mod backup;
+mod bucket_restore;
 mod bulk;
 mod catch_up;
 mod commands;

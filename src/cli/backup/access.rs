@@ -9,6 +9,7 @@ use kvdb_backup::{
 };
 use kvdb_core::clock::random_name;
 use kvdb_core::error::Error;
+use kvdb_core::kv::BucketName;
 use kvdb_core::progress::Progress;
 use kvdb_replica::storage::Workspace;
 
@@ -121,6 +122,7 @@ pub(super) async fn restore_into(
     store: &Store,
     timelines: &[Timeline],
     until: Until<'_>,
+    only: Option<&BucketName>,
     data: &Workspace,
     task: &str,
 ) -> (Result<Restored>, Vec<Corruption>) {
@@ -128,7 +130,7 @@ pub(super) async fn restore_into(
     let progress =
         |progress: &Progress| line.show(&Progress { task: task.to_owned(), ..progress.clone() });
     let restored = unless_stopped(async {
-        Ok(restore(store, timelines, until, data.path(), &mut found, &progress).await?)
+        Ok(restore(store, timelines, until, only, data.path(), &mut found, &progress).await?)
     })
     .await;
     (restored, found)

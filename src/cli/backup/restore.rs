@@ -156,8 +156,9 @@ impl Restore {
         &self,
         until: Until<'_>,
         data: &Workspace,
-        running: Option<&Client>,
+        into: Option<(&Client, &BucketName)>,
     ) -> Result<(Restored, String)> {
+        let (running, only) = into.unzip();
         let (store, cluster) = self.selection.open(&self.from, running).await?;
         let mut timelines = read_timelines(&store, &cluster).await?;
         let has_several = timelines.len() > 1;
@@ -167,7 +168,8 @@ impl Restore {
                 "there is no such timeline: `kvdb backup list` shows them".to_owned(),
             ));
         }
-        let (restored, found) = restore_into(&store, &timelines, until, data, "restore").await;
+        let (restored, found) =
+            restore_into(&store, &timelines, until, only, data, "restore").await;
         found.iter().for_each(note_corruption);
         let restored = restored?;
         if has_several {
@@ -213,7 +215,7 @@ impl Restore {
         }
     }
 
-    /// Restores everything aside, which verifies it, and only then touches the bucket.
+    /// Restores the bucket aside, which verifies it, and only then touches the cluster.
     async fn replace_bucket(
         &self,
         client: &Client,
@@ -240,7 +242,7 @@ impl Restore {
         }
         loop {
             let data = scratch(&self.scratch)?;
-            let (restored, cluster) = self.restore(until, &data, Some(client)).await?;
+            let (restored, cluster) = self.restore(until, &data, Some((client, bucket))).await?;
             let saved = Saved::open(data.path(), bucket)?;
             // When an interrupted restore is run again, a continuous backup already has its first steps.
             if let Some(number) = saved.revision_before_restore() {
@@ -263,6 +265,7 @@ impl Restore {
                 }
                 in_place.check_origin(&saved, &cluster)?;
             }
+            in_place.check_version(&saved)?;
             if !self.skip_space_check {
                 in_place.check_room(&saved).await?;
             }
@@ -278,7 +281,7 @@ impl Restore {
         }
     }
 
-    /// Restores everything aside, and brings one bucket into a cluster that runs.
+    /// Restores a bucket aside, and brings it into a cluster that runs.
     async fn one_bucket(
         &self,
         client: &Client,
@@ -294,7 +297,7 @@ impl Restore {
             return Err(CliError::Other(text));
         }
         let data = scratch(&self.scratch)?;
-        let (restored, _) = self.restore(until, &data, Some(client)).await?;
+        let (restored, _) = self.restore(until, &data, Some((client, bucket))).await?;
         Saved::open(data.path(), bucket)?.check_current()?;
         let (lines, reader) = lines_of(data.path().to_owned(), bucket.clone(), restored.time);
         let imported = import.run(lines).await;

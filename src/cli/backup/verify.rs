@@ -46,7 +46,8 @@ impl Verify {
             }
         }
         let (latest, found) =
-            restore_into(&store, &timelines, Until::End, &scratch(&self.scratch)?, "verify").await;
+            restore_into(&store, &timelines, Until::End, None, &scratch(&self.scratch)?, "verify")
+                .await;
         for damage in &found {
             verifier.report(damage).await;
         }
@@ -84,6 +85,7 @@ impl Verify {
                     store,
                     &[timeline.with_base(base)],
                     until,
+                    None,
                     &scratch(&self.scratch)?,
                     "verify",
                 )

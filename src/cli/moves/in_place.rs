@@ -84,6 +84,7 @@ pub(crate) struct InPlace<'p> {
     backup_to: Option<String>,
     /// The cluster's ID.
     pub(crate) cluster: String,
+    cluster_version: u32,
     /// The revision that an interrupted restore has begun to replace.
     replaced: Option<u64>,
     /// The bucket before this command.
@@ -115,7 +116,16 @@ impl<'p> InPlace<'p> {
         };
         let backup_to = status.settings.backup_to;
 
-        Ok(InPlace { client, bucket, arguments, backup_to, cluster: status.cluster, replaced, own })
+        Ok(InPlace {
+            client,
+            bucket,
+            arguments,
+            backup_to,
+            cluster: status.cluster,
+            cluster_version: status.version,
+            replaced,
+            own,
+        })
     }
 
     /// Returns true if an earlier restore of the bucket has not finished.
@@ -159,6 +169,17 @@ impl<'p> InPlace<'p> {
         Err(CliError::Other(format!(
             "at that restore point, `{}` was another bucket of the same name: {remedy}",
             self.bucket
+        )))
+    }
+
+    /// Fails if the saved rows may have a form that the cluster's nodes do not know. They are copied as they are.
+    pub(crate) fn check_version(&self, saved: &Saved) -> Result<()> {
+        let (needed, own) = (store::cluster_version(&*saved.view)?, self.cluster_version);
+        if needed <= own {
+            return Ok(());
+        }
+        Err(CliError::Other(format!(
+            "the backup has cluster version {needed}, and this cluster {own}: upgrade it and run `kvdb cluster version --raise`, or restore with --as"
         )))
     }
 

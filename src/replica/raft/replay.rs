@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kvdb_rows::encoding;
 use kvdb_rows::error::{Error, Result};
-use kvdb_rows::kv::{self, BucketMeta, Command, DIRECTORY, Store, store};
+use kvdb_rows::kv::{self, BucketMeta, BucketName, Command, DIRECTORY, Effect, Store, store};
 use openraft::storage::{RaftLogReader, RaftLogStorage};
 
 use super::applied::{Position, applied_entry, read_applied};
@@ -23,12 +23,19 @@ const BUCKETS: usize = 1000;
 pub struct Replay<'s> {
     state: &'s State,
     last: Option<LogId>,
+    only: Option<&'s BucketName>,
 }
 
 impl<'s> Replay<'s> {
     /// Goes on behind the last entry that a state holds.
     pub fn new(state: &'s State) -> Result<Self> {
-        Ok(Replay { state, last: applied_entry(&*state.view())? })
+        Ok(Replay { state, last: applied_entry(&*state.view())?, only: None })
+    }
+
+    /// With a name, it leaves out the writes of all other buckets. Their revisions still advance.
+    #[must_use]
+    pub fn only(self, only: Option<&'s BucketName>) -> Self {
+        Replay { only, ..self }
     }
 
     /// Applies the entries that follow the last applied one.
@@ -46,12 +53,18 @@ impl<'s> Replay<'s> {
             match &entry.body {
                 Body::Blank => {}
                 Body::Command(bytes) => {
-                    let command: Command = encoding::decode_shared("command", bytes)?;
+                    let mut command: Command = encoding::decode_shared("command", bytes)?;
                     let meta = batch.meta(command.bucket)?;
                     let meta =
                         meta.filter(|meta| command.id.term == term && meta.head == command.prev);
-                    if meta.is_some_and(|meta| !takes(index, &command, &meta)) {
+                    if meta.as_ref().is_some_and(|meta| !takes(index, &command, meta)) {
                         break;
+                    }
+                    if let (Some(meta), Some(only)) = (meta, self.only)
+                        && command.bucket != DIRECTORY
+                        && meta.name != only.as_str()
+                    {
+                        drop_writes(&mut command);
                     }
                     kv::apply(&mut batch, term, index, &command)?;
                 }
@@ -68,6 +81,15 @@ impl<'s> Replay<'s> {
         batch.commit()?;
         self.last = position.log_id.map(Into::into);
         Ok(())
+    }
+}
+
+fn drop_writes(command: &mut Command) {
+    command.replaced = None;
+    match &mut command.effect {
+        Effect::Write(writes) | Effect::Sweep(writes) | Effect::ResetTime(writes) => writes.clear(),
+        Effect::Place(placing) => placing.writes.clear(),
+        Effect::CreateBucket { .. } | Effect::DeleteBucket { .. } | Effect::Receive { .. } => {}
     }
 }
 
