@@ -390,8 +390,10 @@ fn options(tuning: Tuning, memory: &Memory) -> Options {
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
     // Evict the blocks of files that a compaction has replaced. They would fill a large cache, however small the state is.
     // With the hint, the search for each row of a sorted batch starts where the last one ended, not at the top of the skip list.
+    // The deletion of a bucket deletes a range, and the next read sorts all such ranges of the current memtable again.
     let options = Options::default().get_options_from_string(
-        "avoid_flush_during_shutdown=true;uncache_aggressiveness=10000;memtable_insert_with_hint_prefix_extractor=capped:1",
+        "avoid_flush_during_shutdown=true;uncache_aggressiveness=10000;memtable_insert_with_hint_prefix_extractor=capped:1;\
+         memtable_max_range_deletions=64",
     );
     let mut options = options.expect("an option of the linked RocksDB");
     options.set_block_based_table_factory(&table);
