@@ -87,19 +87,14 @@ struct WithName<'n, T> {
 async fn pages<T: DeserializeOwned>(
     client: &Client,
     path: &[&str],
+    flag: Option<&str>,
     mut read: impl FnMut(T) -> Result<Option<String>>,
 ) -> Result<()> {
     let mut cursor = None;
     loop {
-        cursor = read(
-            client
-                .call_below(
-                    Method::GET,
-                    path,
-                    &[("cursor", Option::as_deref(&cursor)), ("limit", Some("1000"))],
-                )
-                .await?,
-        )?;
+        let mut query = vec![("cursor", Option::as_deref(&cursor)), ("limit", Some("1000"))];
+        query.extend(flag.map(|name| (name, Some("true"))));
+        cursor = read(client.call_below(Method::GET, path, &query).await?)?;
         if cursor.is_none() {
             return Ok(());
         }
@@ -111,7 +106,8 @@ impl Queue {
         match self {
             Queue::List(selection) => selection.print_queues(client).await,
             Queue::Dead { queue, json } => {
-                pages(client, &queue.path("dead"), |page| print_dead_letters(page, json)).await
+                pages(client, &queue.path("dead"), None, |page| print_dead_letters(page, json))
+                    .await
             }
             Queue::Redrive { queue, id } => queue.redrive(client, id.as_deref()).await,
             Queue::Cancel { queue, id } => {
@@ -190,23 +186,34 @@ impl Named {
 }
 
 impl Selection {
-    async fn names(&self, client: &Client, kind: &str) -> Result<Vec<String>> {
-        let mut all = Vec::from_iter(self.name.clone());
+    /// The selected names, and the counts of those that the node has listed with theirs.
+    async fn names(
+        &self,
+        client: &Client,
+        kind: &str,
+        flag: Option<&str>,
+    ) -> Result<Vec<(String, Option<QueueStatus>)>> {
+        let mut all = Vec::from_iter(self.name.clone().map(|name| (name, None)));
         if all.is_empty() {
-            let add = |Names { names, cursor }| {
-                all.extend(names);
+            let add = |Names { names, counts, cursor }| {
+                let mut counts = counts.into_iter();
+                all.extend(names.into_iter().map(|name| (name, counts.next())));
                 Ok(cursor)
             };
-            pages(client, &[&self.bucket, kind], add).await?;
+            pages(client, &[&self.bucket, kind], flag, add).await?;
         }
         Ok(all)
     }
 
     async fn print_queues(&self, client: &Client) -> Result<()> {
         let mut rows = Vec::new();
-        for name in &self.names(client, "queues").await? {
-            let fields: QueueStatus =
-                client.call_below(Method::GET, &[&self.bucket, "queues", name], &[]).await?;
+        for (ref name, counts) in self.names(client, "queues", Some("counts")).await? {
+            let fields: QueueStatus = match counts {
+                Some(counts) => counts,
+                None => {
+                    client.call_below(Method::GET, &[&self.bucket, "queues", name], &[]).await?
+                }
+            };
             let counts =
                 [fields.due, fields.delayed, fields.leased, fields.dead].map(|own| own.to_string());
             let age = fields.oldest_due_age.map(|age| format!("{age:.0}s")).unwrap_or_default();
@@ -220,13 +227,13 @@ impl Selection {
 
     pub(super) async fn print_locks(&self, client: &Client) -> Result<()> {
         let mut rows = Vec::new();
-        for name in &self.names(client, "locks").await? {
+        for (name, _) in &self.names(client, "locks", None).await? {
             let mut line = Line { places: Vec::new(), cursor: None };
             let add = |Line { places, cursor }| {
                 line.places.extend(places);
                 Ok(cursor)
             };
-            pages(client, &[&self.bucket, "locks", name, "line"], add).await?;
+            pages(client, &[&self.bucket, "locks", name, "line"], None, add).await?;
             rows.extend(line.places.iter().enumerate().map(|(position, place)| {
                 vec![
                     name.escape_debug().to_string(),

@@ -173,6 +173,7 @@ parameters! {
     BACKOFF: query "backoff", Seconds(366 * 86_400), "Seconds that the job waits after its first failure, doubled after each further one; default: 0";
     ERROR: query "error", Text, "The cause of the failure; a dead letter keeps its first 1000 bytes";
     CLIENT: query "client", Pattern(r"^[\s\S]{0,256}$"), "The caller's host and process, for the lock's line";
+    COUNTS: query "counts", Flag, "Include the counts of each queue";
     PAGE_CURSOR: query "pageCursor" as "cursor", Pattern("^[A-Za-z0-9_-]+$"), "`cursor` of the previous response";
     PAGE_LIMIT: query "pageLimit" as "limit", Integer(u64::MAX), "Maximum number of entries; default: 100, and at most 1000";
     ABOVE: query "above", RequiredInteger(RAISED_REVISION_MAX), "The revision that the bucket must exceed";

@@ -199,9 +199,13 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         id: "listQueues",
         summary: "List the names of the queues that have jobs or dead letters",
         path: "/-/buckets/{bucket}/queues",
-        handler: |server, head, _| {
-            coordination::inspect(server, head, |txn, page| inspect::names(txn, page, call::QUEUE))
-                .boxed()
+        parameters: &[PREFIX, COUNTS, PAGE_CURSOR, PAGE_LIMIT],
+        handler: |server, head, _| match head.query.flag("counts") {
+            true => coordination::inspect(server, head, inspect::counted_queues).boxed(),
+            false => coordination::inspect(server, head, |txn, page| {
+                inspect::names(txn, page, call::QUEUE)
+            })
+            .boxed(),
         },
         ..NAMES
     },

@@ -13,7 +13,7 @@ use crate::kv::keyspace::prefix_end;
 use crate::kv::permission::Grant;
 use crate::kv::permission::Permission::{Enumerate, Read};
 use crate::kv::record::Record;
-use crate::kv::transaction::derived::queue_counts::QueueCounts;
+use crate::kv::transaction::derived::queue_counts::{QUEUE, QueueCounts};
 use crate::kv::transaction::{ListRange, Transaction};
 
 /// The bytes that one page of names may scan. Each key counts as [`KEY_COST`] more, which limits their number.
@@ -39,6 +39,9 @@ pub struct Page {
 pub struct Names {
     /// The names, in the order of their keys.
     pub names: Vec<String>,
+    /// Of queues, on request: the counts for each name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub counts: Vec<QueueStatus>,
     /// Present if more may follow: send it as `cursor`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cursor: Option<String>,
@@ -121,7 +124,7 @@ pub fn names(txn: &mut Transaction, page: &Page, separator: &str) -> Result<Name
     while let Some((key, row)) = steps.next().transpose()? {
         let name = row.as_ref().and_then(|_| checked_name(key.get(..finder.find(&key)?)?).ok());
         if scanned >= SCANNED_BYTES_MAX || (name.is_some() && names.len() >= page.limit) {
-            return Ok(Names { names, cursor: Some(cursor_at(&key)) });
+            return Ok(Names { names, counts: Vec::new(), cursor: Some(cursor_at(&key)) });
         }
         scanned += KEY_COST + row.map_or(0, |row| row.len());
         if let Some(name) = name {
@@ -130,14 +133,24 @@ pub fn names(txn: &mut Transaction, page: &Page, separator: &str) -> Result<Name
             steps = txn.steps(&range);
         }
     }
-    Ok(Names { names, cursor: None })
+    Ok(Names { names, counts: Vec::new(), cursor: None })
+}
+
+/// Lists queues with their counts.
+pub fn counted_queues(txn: &mut Transaction, page: &Page) -> Result<Names> {
+    let found = names(txn, page, QUEUE)?;
+    let counts = found.names.iter().map(|name| txn.uncounted(|txn| count(txn, &page.grant, name)));
+    Ok(Names { counts: counts.collect::<Result<_>>()?, ..found })
 }
 
 /// Counts the jobs of a queue.
 pub fn status(txn: &mut Transaction, page: &Page) -> Result<QueueStatus> {
-    let name = checked_name(&page.name)?;
+    count(txn, &page.grant, checked_name(&page.name)?)
+}
+
+fn count(txn: &mut Transaction, grant: &Grant, name: &str) -> Result<QueueStatus> {
     let prefix = Jobs { txn, name }.prefix();
-    require(&page.grant, &[Enumerate], &prefix)?;
+    require(grant, &[Enumerate], &prefix)?;
     let QueueCounts { due, delayed, leased, dead } = txn.queue_counts(prefix.as_bytes())?;
     let age = next_due(txn, name, 0)?.and_then(|due| txn.now().checked_sub(due));
     Ok(QueueStatus { due, delayed, leased, dead, oldest_due_age: age.map(seconds) })
