@@ -7,6 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
+use crate::kv::keyspace::Row;
 use crate::kv::limits::BATCH_OPERATIONS_MAX;
 use crate::kv::name::Key;
 use crate::kv::response::Response;
@@ -63,13 +64,13 @@ impl DeletePrefix {
                 break;
             }
             live += usize::from(row.is_some());
-            bytes += row.map_or(0, |row| row.len());
-            keys.push(Key::parse(name)?);
+            bytes += row.as_ref().map_or(0, Bytes::len);
+            keys.push((Key::parse(name)?, row));
         }
         if !self.dry_run {
             // Expired keys too, so that a leader with a slower clock cannot revive them.
             live = 0;
-            for key in &keys {
+            for (key, row) in &keys {
                 if txn.is_half_full() {
                     cursor = Some(BASE64_URL_SAFE_NO_PAD.encode(key.bytes()));
                     break;
@@ -77,7 +78,10 @@ impl DeletePrefix {
                 if mutant::is(Mutant::PrefixBypassesIndex) {
                     txn.cache_catalog(Default::default());
                 }
-                live += usize::from(txn.delete(key)?);
+                live += usize::from(match row {
+                    Some(row) => txn.delete_read(Row::key(key), row)?,
+                    None => txn.delete(key)?,
+                });
             }
         }
         let deleted = Deleted { deleted: live as u64, dry_run: self.dry_run, cursor };

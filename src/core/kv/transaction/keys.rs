@@ -85,10 +85,16 @@ impl Transaction {
     pub fn delete(&mut self, key: &Key) -> Result<bool> {
         let row = Row::key(key);
         let Some(old) = self.row(&row)? else { return Ok(false) };
-        let expires_at = Record::expires_at(&old)?;
+        self.delete_read(row, &old)
+    }
+
+    /// Does the same for a caller that has just read the key's row.
+    #[inline]
+    pub(in crate::kv) fn delete_read(&mut self, row: Row, old: &Bytes) -> Result<bool> {
+        let expires_at = Record::expires_at(old)?;
         let alive = self.is_alive(expires_at);
         // The key first: a trigger may not be allowed to delete it.
-        self.replace_row(row.clone(), Some(&old), None)?;
+        self.replace_row(row.clone(), Some(old), None)?;
         self.move_expiry(&row, expires_at, None).map(|()| alive)
     }
 
