@@ -1,13 +1,10 @@
 //! `kvdb migrate`: starts a migration on the leader and waits for it, or tries its script on each key.
 
-use base64::Engine;
-use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use clap::Args;
-use futures::stream::{self, StreamExt};
-use kvdb_core::api::app::DryRunRequest;
-use kvdb_core::api::{DryRun, KeyValue, paths, time};
+use kvdb_core::api::indexes::{EXAMPLES_MAX, TriedCounts, TriedKey, TryMigration};
+use kvdb_core::api::time;
 use kvdb_core::clock::random_name;
-use kvdb_core::kv::migration::{self, Migration, MigrationState, Start};
+use kvdb_core::kv::migration::{Migration, MigrationState, Start};
 
 use super::index::builds::POLL;
 use super::terminal::error::CliError;
@@ -15,14 +12,9 @@ use super::terminal::io::{note, print_lines, report, unless_stopped};
 use super::terminal::key_encoding::bucket_name;
 use super::terminal::progress::ProgressLine;
 use super::terminal::table::print_rows;
-use crate::cli::client::{Client, Entry, ListFormat, ListOptions, retry};
+use crate::cli::client::{Client, Entry, retry};
 
 type Result<T> = std::result::Result<T, CliError>;
-
-/// Dry runs that are in flight at once.
-const DRY_RUNS_AT_A_TIME: usize = 4;
-/// The number of keys whose writes a dry run prints, and of those whose failures it prints.
-const SHOWN_MAX: u64 = 5;
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
@@ -105,14 +97,8 @@ impl Migrate {
         }
         check_script(client, bucket, script).await?;
         if self.dry_run {
-            let start = earlier.and_then(|own| BASE64_URL_SAFE_NO_PAD.decode(own.cursor).ok());
-            return dry_run(
-                client,
-                bucket,
-                script,
-                ListOptions { prefix: prefix.into(), start, ..ListOptions::default() },
-            )
-            .await;
+            let cursor = earlier.map(|own| own.cursor).unwrap_or_default();
+            return dry_run(client, bucket, script, TryMigration { prefix, cursor }).await;
         }
         let (once, start) = (
             client.with_idempotency_key(Some(random_name())),
@@ -123,18 +109,14 @@ impl Migrate {
     }
 }
 
-/// Repeats the node's checks of a migration's script, which a dry run would never reach.
+/// Explains the usual reason for a missing script.
 async fn check_script(client: &Client, bucket: &str, script: &str) -> Result<()> {
     let scripts = retry(async || client.scripts(bucket).await).await?;
-    let found = scripts.iter().find(|own| own.name == script).ok_or_else(|| {
+    scripts.iter().find(|own| own.name == script).map(drop).ok_or_else(|| {
         CliError::Other(format!(
             "no such script: {script}. Push the app first, and write the path below scripts/ without the extension"
         ))
-    })?;
-    let app = retry(async || client.app(bucket).await).await?;
-    let is_main = app.and_then(|app| app.config.main).is_some_and(|main| main == script);
-    migration::check_role(script, is_main, found.readonly)
-        .map_err(|error| CliError::Other(error.to_string()))
+    })
 }
 
 /// Waits for the end of a migration, and reports it.
@@ -178,158 +160,63 @@ async fn wait(client: &Client, bucket: &str, mut migration: Migration) -> Result
     Ok(migration)
 }
 
-/// A write of a dry run.
-struct Write {
-    entry: Entry,
-    /// Describes the change of an existing key's expiry.
-    expiry: Option<String>,
-}
-
-impl Write {
-    fn decode(fields: KeyValue) -> serde_json::Result<Self> {
-        let (is_changed, expires_at) = (fields.expiry_changed, fields.expires_at);
-        let entry = Entry::decode(fields)?;
-        let key = String::from_utf8_lossy(&entry.key).escape_debug().to_string();
-        let expiry = is_changed.then(|| match expires_at {
-            Some(at) => format!("`{key}` would expire at {}", time::show(at)),
-            None => format!("`{key}` would no longer expire"),
-        });
-        Ok(Write { entry, expiry })
-    }
-}
-
-/// The result of the script for one key: its writes, or its error.
-type Trial = std::result::Result<Vec<Write>, String>;
-
-async fn dry_run(client: &Client, bucket: &str, script: &str, keys: ListOptions) -> Result<()> {
-    let source = String::from_utf8_lossy(&client.script_source(bucket, script).await?).into_owned();
-    let request = DryRunRequest {
-        source,
-        name: Some(script.to_owned()),
-        migration: true,
-        ..DryRunRequest::default()
-    };
-    let mut options = ListOptions { limit: Some(1000), format: ListFormat::JsonLines, ..keys };
-    let (progress, mut tried, mut changing, mut failing) = (ProgressLine::new(), 0, 0, 0);
-    let (prefix, mut expiries) = (options.prefix.clone(), 0);
+async fn dry_run(
+    client: &Client,
+    bucket: &str,
+    script: &str,
+    mut request: TryMigration,
+) -> Result<()> {
+    let (progress, mut counts, mut shown) =
+        (ProgressLine::new(), TriedCounts::default(), TriedCounts::default());
     loop {
-        let (lines, cursor) = retry(async || client.list(bucket, &options).await).await?;
-        let lines = lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
-        let mut trials = stream::iter(lines)
-            .map(|line| try_key(client, bucket, &request, &prefix, line))
-            .buffered(DRY_RUNS_AT_A_TIME);
-        while let Some((key, trial)) = trials.next().await.transpose()? {
-            match &trial {
-                Err(error) if failing < SHOWN_MAX => {
-                    note(&format!("key `{key}` would fail: {error}"))
-                }
-                Ok(writes) if changing < SHOWN_MAX => writes.iter().try_for_each(print_write)?,
-                _ => {}
-            }
-            for change in trial.iter().flatten().filter_map(|write| write.expiry.as_ref()) {
-                if expiries < SHOWN_MAX {
-                    note(change);
-                }
-                expiries += 1;
-            }
-            failing += u64::from(trial.is_err());
-            changing += u64::from(trial.is_ok_and(|writes| !writes.is_empty()));
-            tried += 1;
-            progress.show_count("trying", tried, "keys");
-        }
-        if cursor.is_none() {
-            break;
-        }
-        options.cursor = cursor;
+        let page = retry(async || client.try_migration(bucket, script, &request).await).await?;
+        page.examples.into_iter().try_for_each(|example| show(example, &mut shown))?;
+        counts += page.counts;
+        progress.show_count("trying", counts.tried, "keys");
+        let Some(cursor) = page.cursor else { break };
+        request.cursor = cursor;
     }
     drop(progress);
-    if expiries > 0 {
-        note(&format!("writes that would change a key's expiry: {expiries}"));
+    let TriedCounts { tried, writing, failing, expiry_changes } = counts;
+    if expiry_changes > 0 {
+        note(&format!("writes that would change a key's expiry: {expiry_changes}"));
     }
     if tried == 0 {
-        note(&format!(
-            "warning: no key that is left to migrate begins with {:?}",
-            String::from_utf8_lossy(&options.prefix)
-        ));
+        note(&format!("warning: no key that is left to migrate begins with {:?}", request.prefix));
     }
     let summary = format!(
-        "of {tried} keys, {changing} would write and {failing} would fail; nothing was kept"
+        "of {tried} keys, {writing} would write and {failing} would fail; nothing was kept"
     );
     if failing == 0 { report(&summary) } else { Err(CliError::Other(summary)) }
 }
 
-fn print_write(Write { entry: Entry { key, value }, .. }: &Write) -> Result<()> {
-    let line = match value {
-        Some(value) => [b"would set ", &key[..], b" to ", value].concat(),
-        None => [b"would delete ", &key[..]].concat(),
+/// Prints the first failures, writes and changes of an expiry. Each page brings its own examples.
+fn show(TriedKey { key, error, writes }: TriedKey, shown: &mut TriedCounts) -> Result<()> {
+    let is_early = |count: &mut u64| {
+        *count += 1;
+        *count <= EXAMPLES_MAX
     };
-    print_lines(&[&line[..], b"\n"].concat())
-}
-
-/// Applies the rule of [`Migration::check_writes`] to the writes for the key `current`, and returns its error.
-async fn find_created_ahead(
-    client: &Client,
-    bucket: &str,
-    prefix: &[u8],
-    current: &[u8],
-    writes: &[Write],
-) -> Result<Option<String>> {
-    for Write { entry, .. } in writes {
-        let key: &[u8] = &entry.key;
-        if entry.value.is_none() || !key.starts_with(prefix) || key <= current {
-            continue;
+    if let Some(error) = error.filter(|_| is_early(&mut shown.failing)) {
+        note(&format!("key `{}` would fail: {error}", key.escape_debug()));
+    }
+    let prints_writes = !writes.is_empty() && is_early(&mut shown.writing);
+    for write in writes {
+        let expiry = write.expiry_changed.then_some(write.expires_at);
+        let Entry { key, value } = Entry::decode(write)
+            .map_err(|error| CliError::Other(format!("the response cannot be read: {error}")))?;
+        if prints_writes {
+            print_lines(&match value {
+                Some(value) => [b"would set ", &key[..], b" to ", &value, b"\n"].concat(),
+                None => [b"would delete ", &key[..], b"\n"].concat(),
+            })?;
         }
-        // A list, because the caller may lack the permission to read.
-        let options = ListOptions {
-            prefix: key.into(),
-            limit: Some(1),
-            format: ListFormat::JsonLines,
-            ..ListOptions::default()
-        };
-        let (line, _) = retry(async || client.list(bucket, &options).await).await?;
-        if !Entry::parse(&line).is_ok_and(|first| first.key == entry.key) {
-            return Ok(Some(migration::created_ahead(key).to_string()));
+        if let Some(expiry) = expiry.filter(|_| is_early(&mut shown.expiry_changes)) {
+            let key = String::from_utf8_lossy(&key);
+            note(&match expiry {
+                Some(at) => format!("`{}` would expire at {}", key.escape_debug(), time::show(at)),
+                None => format!("`{}` would no longer expire", key.escape_debug()),
+            });
         }
     }
-    Ok(None)
-}
-
-async fn try_key(
-    client: &Client,
-    bucket: &str,
-    request: &DryRunRequest,
-    prefix: &[u8],
-    line: &[u8],
-) -> Result<(String, Trial)> {
-    let malformed =
-        |error: serde_json::Error| CliError::Other(format!("the response cannot be read: {error}"));
-    let key = Entry::parse(line).map_err(malformed)?.key;
-    // In the query, a node would take `key` for a credential.
-    let request = DryRunRequest {
-        headers: [("content-type".to_owned(), "application/x-www-form-urlencoded".to_owned())]
-            .into(),
-        body_base64: base64::prelude::BASE64_STANDARD
-            .encode(format!("key={}", paths::parameter(&key))),
-        ..request.clone()
-    };
-    let report = retry(async || client.try_request(bucket, &request).await).await?;
-    let ran: DryRun<'_> = serde_json::from_slice(&report).map_err(malformed)?;
-    let status = (ran.status >= 400).then(|| {
-        format!("the script ended with status {} {}", ran.status, ran.output.unwrap_or_default())
-    });
-    let mut trial: Trial = match ran.error.or(status).or(ran.refused_writes.into_iter().next()) {
-        Some(error) => Err(error),
-        None => Ok(ran
-            .writes
-            .into_iter()
-            .map(Write::decode)
-            .collect::<serde_json::Result<_>>()
-            .map_err(malformed)?),
-    };
-    let writes = trial.as_deref().unwrap_or_default();
-    let problem = find_created_ahead(client, bucket, prefix, &key, writes).await?;
-    if let Some(problem) = problem {
-        trial = Err(problem);
-    }
-    Ok((String::from_utf8_lossy(&key).escape_debug().to_string(), trial))
+    Ok(())
 }

@@ -39,7 +39,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("scriptSource scriptVersions listScripts getApp getAppFile", "OWNERS deploy export"),
     ("putScript rollBackScript deleteScript tryScript tryRequest pushApp putJob", "OWNERS deploy"),
     ("listSecrets setSecret deleteSecret", "OWNERS deploy"),
-    ("listMigrations getMigration startMigration stopMigration", "OWNERS deploy"),
+    ("listMigrations getMigration startMigration tryMigration stopMigration", "OWNERS deploy"),
     ("listIndexes createIndex rebuildIndex dropIndex verifyIndex", "OWNERS deploy indexes"),
     ("listLogs followLogs scriptMetrics scriptFailures", "OWNERS logs"),
     ("listPushes", "OWNERS deploy logs"),

@@ -4,7 +4,9 @@ use bytes::Bytes;
 use http::Method;
 use kvdb_client::Result;
 use kvdb_client::internal::transport::{Request, Response, text};
-use kvdb_core::api::indexes::{Definition, IndexInfo, Migration, Rules, Start, Verified};
+use kvdb_core::api::indexes::{
+    Definition, IndexInfo, Migration, Rules, Start, TriedPage, TryMigration, Verified,
+};
 use kvdb_core::api::paths;
 use serde::de::DeserializeOwned;
 
@@ -151,6 +153,17 @@ impl Client {
             self.request(Method::PUT, &path).json(start)
         })?;
         self.index_json(request).await
+    }
+
+    /// Runs one page of a migration's dry run.
+    pub async fn try_migration(
+        &self,
+        bucket: &str,
+        script: &str,
+        page: &TryMigration,
+    ) -> Result<TriedPage> {
+        let path = format!("{}/dry-run", paths::migration(bucket, script));
+        self.index_json(self.request(Method::POST, &path).json(page)?).await
     }
 
     async fn index_json<T: DeserializeOwned>(&self, request: Request) -> Result<T> {

@@ -170,7 +170,6 @@ impl Try {
             .rsplit_once("scripts/")
             .and_then(|(_, name)| ScriptName::parse(name.rsplit_once('.')?.0).ok());
         Ok(DryRunRequest {
-            migration: false,
             source,
             name: name.map(|name| name.to_string()),
             method: self.method.as_deref().or(is_get.then_some("GET")).map(str::to_ascii_uppercase),

@@ -133,9 +133,7 @@ pub struct DryRunRequest {
     /// Its name, for error messages and relative `require`s. Default: `dry_run`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// True to apply the rule of a migration that a write without `ttl` or `keep_ttl` must not change an expiry.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub migration: bool,
+
     /// The method. Default: POST.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub method: Option<String>,

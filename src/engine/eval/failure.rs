@@ -7,7 +7,7 @@ use kvdb_core::kv::Response;
 const OUTPUT_QUOTED_MAX: usize = 200;
 
 /// Returns true if an error is the node's. Such an error does not count against an unattended script.
-pub(super) fn is_node_failure(error: &Error) -> bool {
+pub fn is_node_failure(error: &Error) -> bool {
     matches!(error, Error::Overloaded(_) | Error::Io(_) | Error::Corrupt { .. })
 }
 

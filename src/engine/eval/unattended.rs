@@ -15,8 +15,8 @@ pub(super) fn call_unattended(
     (prepared, caller): &(PreparedCall, Caller<'_>),
 ) -> Result<Response> {
     let (mut report, took) = cx.run(txn, prepared)?;
-    // A job's failure quotes the output.
-    if let (Some(_), Ok(answer)) = (prepared.call.kind.job(), &mut report.result) {
+    // A failure quotes the output.
+    if let Ok(answer) = &mut report.result {
         answer.body = report.secrets.mask(&answer.body).into_owned().into();
     }
     finish(cx, txn, &prepared.call, caller, report, took)

@@ -115,8 +115,6 @@ pub struct ScriptCall {
     pub kind: CallKind,
     /// The reads of the request that must be recorded.
     pub observe: Observe,
-    /// True for the dry run of a migration.
-    pub imitates_migration: bool,
 }
 
 impl ScriptCall {
@@ -132,7 +130,6 @@ impl ScriptCall {
             resumed: Resumed::default(),
             kind: CallKind::Request,
             observe: Observe::Nothing,
-            imitates_migration: false,
         }
     }
 

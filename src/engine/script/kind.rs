@@ -16,7 +16,7 @@ pub enum CallKind {
     BatchLine,
     /// A job that is due.
     Job(Arc<JobContext>),
-    /// One key of a migration.
+    /// One key of a migration, or of its dry run.
     Migration,
     /// A trigger, within the transaction of another call.
     Trigger(Arc<TriggerContext>),

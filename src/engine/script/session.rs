@@ -37,8 +37,7 @@ pub(super) struct Session {
     pub(super) vars: Arc<BTreeMap<SmolStr, Bytes>>,
     pub(super) request: Arc<HttpRequest>,
     pub(super) kind: CallKind,
-    /// True for a migration and its dry run.
-    pub(super) is_migration: bool,
+
     pub(super) earlier: Earlier,
     pub(super) observed: Observed,
     pub(super) secrets: SeenSecrets,
@@ -71,7 +70,7 @@ impl Session {
             vars: Arc::clone(&call.vars),
             request: Arc::clone(&call.request),
             kind: call.kind.clone(),
-            is_migration: call.imitates_migration || matches!(call.kind, CallKind::Migration),
+
             earlier,
             observed: Observed::begin(call.observe),
             secrets: SeenSecrets::begin(&call.kind),

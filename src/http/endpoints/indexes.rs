@@ -5,6 +5,7 @@ use http::Method;
 use kvdb_core::api::ErrorCode::{
     Conflict, IndexNotFound, IndexNotReady, KeyNotFound, MigrationNotFound, ScriptNotFound,
 };
+use kvdb_core::api::indexes::{TriedPage, TryMigration};
 use kvdb_core::api::parameters::*;
 use kvdb_core::api::schema;
 use kvdb_core::kv::Role;
@@ -180,6 +181,20 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         limit: BODY,
         audit: Some("start a migration"),
         ..MIGRATE
+    },
+    Endpoint {
+        id: "tryMigration",
+        summary: "Try a migration's script on a page of keys, and discard its writes",
+        roles: Role::FOR_CODE,
+        method: Method::POST,
+        path: "/-/buckets/{bucket}/migrations/{migration}/dry-run",
+        body: &[json::<TryMigration>("TryMigration")],
+        limit: BODY,
+        returns: &[json::<TriedPage>("TriedPage")],
+        errors: &[ScriptNotFound],
+        metric: "dry_run",
+        handler: |server, head, body| migrations::dry_run(server, head, body).boxed(),
+        ..READ
     },
     Endpoint {
         id: "stopMigration",

@@ -49,8 +49,7 @@ pub(crate) async fn run(
             ScriptCall { name: name.clone(), ..call::script_call(&tried, body)? }
         }
     };
-    let (call, source) =
-        (ScriptCall { imitates_migration: request.migration, ..call }, request.source);
+    let source = request.source;
     let source =
         with_compiler(head, move || script::check(&name, &source).map(|()| source)).await?;
     dry_run::execute(server, head, call, source, request.caller.as_deref()).await

@@ -73,7 +73,7 @@ pub(super) async fn execute(
 }
 
 /// The report of a dry run. The limits keep it small: each byte that is shown can take up to six in JSON.
-fn report(ran: &DryRun) -> api::DryRun<'_> {
+pub(super) fn report(ran: &DryRun) -> api::DryRun<'_> {
     let reads = first_items(&ran.reads, Bytes::len);
     let writes = first_items(&ran.writes, |(key, value)| {
         key.len() + value.as_ref().map_or(0, Bytes::len).min(TEXT_BYTES_MAX)
@@ -172,7 +172,7 @@ fn shown_output(body: &[u8]) -> &[u8] {
 }
 
 /// The part of a text that is shown. If the text is UTF-8, so is that part.
-fn beginning(text: &[u8]) -> &[u8] {
+pub(super) fn beginning(text: &[u8]) -> &[u8] {
     let (shown, _) = text.split_at(text.len().min(TEXT_BYTES_MAX));
     match std::str::from_utf8(shown) {
         // It ends within a character.

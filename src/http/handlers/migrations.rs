@@ -1,16 +1,19 @@
-//! Starts, stops and lists migrations.
+//! Starts, stops, lists and tries migrations.
 
 use http::Method;
-use kvdb_core::error::{Error, Missing};
+use kvdb_core::api::Applied;
+use kvdb_core::api::indexes::{TriedKey, TriedPage};
+use kvdb_core::error::{Error, Failure, Missing};
 use kvdb_core::kv::migration::Migration;
 use kvdb_core::kv::{Operation, ScriptName};
 
 use super::cluster::parse_json;
-use super::owner::read_as_owner;
+use super::dry_run::{beginning, report};
+use super::owner::{check_owner, read_as_owner};
 use crate::request::body::RequestBody;
 use crate::request::head::{RequestHead, placeholder};
 use crate::response::format::{Format, format_rows};
-use crate::response::{self, Outcome, from_result};
+use crate::response::{self, Outcome, from_result, with_applied};
 use crate::server::state::ServerState;
 
 /// `GET /-/buckets/BUCKET/migrations/`.
@@ -45,4 +48,28 @@ pub(crate) async fn change(
         .then(|| parse_json(&body, r#"{"prefix":"user:"}"#))
         .transpose()?;
     from_result(server.execute(head, &body, Operation::Migrate(script, start)).await)
+}
+
+/// `POST /-/buckets/BUCKET/migrations/SCRIPT/dry-run`.
+pub(crate) async fn dry_run(
+    server: &ServerState,
+    head: &RequestHead,
+    body: &mut RequestBody,
+) -> Outcome {
+    let (script, body) = (ScriptName::parse(placeholder(&head.args.name)?)?, body.read().await?);
+    let txn = check_owner(server, head).await?;
+    let (request, revision) = (parse_json(&body, r#"{"prefix":"user:"}"#)?, txn.read_revision());
+    let trial = server.node.group().try_migration(txn, &script, request).await;
+    let trial = trial.map_err(|error| Failure::at(revision, error))?;
+    let text = |bytes: &[u8]| String::from_utf8_lossy(beginning(bytes)).into_owned();
+    let examples = trial.examples.into_iter().map(|(key, run, error)| TriedKey {
+        key: text(&key),
+        error: error.map(|error| text(error.as_bytes())),
+        writes: report(&run).writes,
+    });
+    let page =
+        TriedPage { counts: trial.counts, examples: examples.collect(), cursor: trial.cursor };
+    let mut response = response::json(&page)?;
+    response::set_revision(response.headers_mut(), revision);
+    Ok(with_applied(response, Applied::No))
 }

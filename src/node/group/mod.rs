@@ -46,6 +46,7 @@ mod freshness;
 mod integrity;
 mod leader;
 mod maintenance;
+mod migration_trial;
 mod next_expiries;
 mod node_context;
 mod quarantine;

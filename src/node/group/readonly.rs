@@ -215,45 +215,16 @@ impl Group {
         let name = prepared.call.name.clone();
         let origin = Origin { credential, cause: None, script: Some(&name), is_sweep: false };
         let (report, _) = self.0.readers.run(prepared, txn, false).await?;
-        let report = self.try_triggers(report, origin).await?;
-        let took = begun.elapsed();
-        let Report {
-            mut txn,
-            result,
-            cost,
-            log,
-            refused_writes,
-            secrets,
-            lines,
-            unkept_modules,
-            ..
-        } = report;
-        let result = result.and_then(|answer| {
-            self.0.executor.limits().check_quotas(&mut txn)?;
-            Ok(answer)
-        });
-        let (reads, writes) = (txn.traced_reads(), key_writes(&txn)?);
-        let jobs = job_writes(&txn, &secrets)?;
-        let expiries = expiries(&txn)?;
-        Ok(DryRun {
-            revision,
-            result,
-            reads,
-            writes,
-            expiries,
-            jobs,
-            log,
-            refused_writes,
-            cost,
-            lines,
-            unkept_modules,
-            took,
-        }
-        .masked(&secrets))
+        let report = self.try_commit(report, origin).await?;
+        Ok(DryRun::of(report, begun.elapsed())?.0)
     }
 
-    /// Runs the triggers on the writes of a dry run, and adds their logs and their verdict to its report.
-    async fn try_triggers(&self, mut report: Report, origin: Origin<'_>) -> Result<Report> {
+    /// Runs the triggers on the writes of a dry run, and checks the quotas. Adds the logs and the verdict to its report.
+    pub(super) async fn try_commit(
+        &self,
+        mut report: Report,
+        origin: Origin<'_>,
+    ) -> Result<Report> {
         let entropy = || Entropy(self.0.host.clock.bytes());
         while let Some(firing) = Firing::next(&mut report.txn, origin, &entropy)? {
             let (ran, _) = self.0.readers.run(firing.prepared.clone(), *report.txn, false).await?;
@@ -264,11 +235,38 @@ impl Group {
             report.log.extend(ran.log);
             report.secrets.extend(&ran.secrets);
         }
+        if report.result.is_ok()
+            && let Err(error) = self.0.executor.limits().check_quotas(&mut report.txn)
+        {
+            report.result = Err(error);
+        }
         Ok(report)
     }
 }
 
 impl DryRun {
+    /// Describes a run, and gives its transaction back.
+    pub(super) fn of(report: Report, took: Duration) -> Result<(Self, Transaction)> {
+        let Report {
+            txn, result, cost, log, refused_writes, secrets, lines, unkept_modules, ..
+        } = report;
+        let run = DryRun {
+            revision: txn.read_revision(),
+            result,
+            reads: txn.traced_reads(),
+            writes: key_writes(&txn)?,
+            expiries: expiries(&txn)?,
+            jobs: job_writes(&txn, &secrets)?,
+            log,
+            refused_writes,
+            cost,
+            lines,
+            unkept_modules,
+            took,
+        };
+        Ok((run.masked(&secrets), *txn))
+    }
+
     /// Masks secrets in the parts that the script has made.
     fn masked(mut self, secrets: &Secrets) -> Self {
         let body = self.result.iter_mut().map(|answer| {

@@ -80,6 +80,18 @@ pub struct Start {
 }
 
 impl Migration {
+    /// A migration for a dry run, which begins at a cursor. Fails if the script could not be started.
+    pub fn trial(
+        txn: &mut Transaction,
+        script: &ScriptName,
+        prefix: String,
+        cursor: String,
+    ) -> Result<Self> {
+        let start = Start { prefix, ..Start::default() };
+        let sha256 = hex::encode(check_script(txn, script)?);
+        Ok(Migration { cursor, sha256, ..requested(script, Some(&start), None)? })
+    }
+
     /// Reads the migration of a script.
     pub fn read(txn: &mut Transaction, script: &str) -> Result<Option<Self>> {
         txn.row(&Row::named(Table::Migration, script))?
@@ -144,7 +156,10 @@ impl Migration {
         };
         for (row, _) in txn.writes().filter(|(row, value)| value.is_some() && is_ahead(row)) {
             if txn.before(row)?.is_none() {
-                return Err(created_ahead(&row.name));
+                return Err(Error::invalid(format!(
+                    "the script creates the key `{}`, which it would then migrate too: create new keys under another prefix",
+                    String::from_utf8_lossy(&row.name).escape_debug()
+                )));
             }
         }
         Ok(())
@@ -160,14 +175,6 @@ impl Migration {
         }
         .write(txn)
     }
-}
-
-/// The error for a script that creates a key which its migration would meet later.
-pub fn created_ahead(key: &[u8]) -> Error {
-    Error::invalid(format!(
-        "the script creates the key `{}`, which it would then migrate too: create new keys under another prefix",
-        String::from_utf8_lossy(key).escape_debug()
-    ))
 }
 
 /// Fails if a write without `ttl` would change the expiry of an existing key. A migration would do that to all of them.
@@ -291,21 +298,15 @@ fn requested(
 fn check_script(txn: &mut Transaction, name: &ScriptName) -> Result<[u8; 32]> {
     let script =
         txn.script(name)?.ok_or_else(|| Error::not_found(Missing::Script, name.as_str()))?;
-    let is_main = App::read(txn)?.and_then(|app| app.main).as_ref() == Some(name);
-    check_role(name.as_str(), is_main, script.mode.readonly).map(|()| script.sha256)
-}
-
-/// Fails if a script has a role that does not suit a migration.
-pub fn check_role(name: &str, is_main: bool, is_readonly: bool) -> Result<()> {
-    if is_main {
+    if App::read(txn)?.and_then(|app| app.main).as_ref() == Some(name) {
         return Err(Error::invalid(format!(
             "`{name}` is `main` of the app: give the migration a script of its own"
         )));
     }
-    if is_readonly {
+    if script.mode.readonly {
         return Err(Error::invalid(format!(
             "script `{name}` is read-only, so it cannot migrate anything"
         )));
     }
-    Ok(())
+    Ok(script.sha256)
 }

@@ -130,6 +130,13 @@ impl Transaction {
         Finished { overlay, writes, delta, replaced }
     }
 
+    /// Drops this transaction, and begins another on the same state and at the same time.
+    #[must_use]
+    pub fn restart(mut self) -> Self {
+        self.overlay.caches.share_between_calls();
+        Transaction::new(self.view, self.bucket, self.overlay, self.clock)
+    }
+
     /// Drops all writes made so far.
     pub fn discard(&mut self) {
         self.writes.clear();

@@ -14,7 +14,7 @@ use crate::script::luau::binding::function;
 use crate::script::luau::budget::OrMessage;
 use crate::script::luau::raw::{Argument, Results, Stack, results};
 use crate::script::session::Session;
-use crate::script::{numbers, value};
+use crate::script::{CallKind, numbers, value};
 
 /// Makes the metatable of the `info` tables that `kvdb.get` returns as its second result.
 ///
@@ -164,7 +164,7 @@ fn set(
 }
 
 pub(super) fn put(
-    Session { txn, is_migration, .. }: &mut Session,
+    Session { txn, kind, .. }: &mut Session,
     key: &Key,
     value: &[u8],
     options: KeyOptions,
@@ -182,7 +182,7 @@ pub(super) fn put(
     {
         lifetime = old.expires_at.map_or(Lifetime::Unlimited, Lifetime::Until);
     }
-    if *is_migration && lifetime == Lifetime::Default {
+    if matches!(kind, CallKind::Migration) && lifetime == Lifetime::Default {
         migration::check_expiry_kept(txn, key)?;
     }
     txn.set_borrowed(key, value, options.content_type.as_deref(), lifetime)

@@ -188,7 +188,6 @@ impl World {
     fn call(&self, source: &str) -> PreparedCall {
         PreparedCall {
             call: ScriptCall {
-                imitates_migration: false,
                 name: ScriptName::parse("test").unwrap(),
                 vars: Arc::new(self.vars.clone()),
                 request: Arc::new(self.request.clone()),
