@@ -25,9 +25,11 @@
 use crate::error::{Error, Result};
 
 /// The newest version that this binary knows.
-pub const VERSION: u32 = 8;
+pub const VERSION: u32 = 9;
 /// The oldest version at which a cluster serves: that of the previous release.
 pub const FLOOR: u32 = 8;
+/// From this version on, the build of a unique index looks for duplicates in a scan at its end.
+pub const UNIQUE_SCANS: u32 = 9;
 /// Entries from this version on record where the last terms began.
 pub const TERM_CHANGES: u32 = 8;
 /// In entries from this version on, a deleted bucket's revision raises only the next bucket of its name.

@@ -5,20 +5,25 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::Transaction;
 use kvdb_core::kv::index::build;
 use kvdb_core::kv::migration::{Migration, MigrationState};
+use kvdb_core::kv::{Response, Transaction};
 
 use super::context::Context;
+use super::diagnostics::failures::Caller;
 use super::failure::{check_status, is_node_failure};
 use super::output::StepResult;
 use super::prepare::prepare_unattended;
 use super::unattended::call_unattended;
-use crate::script::ScriptCall;
+use crate::script::{PreparedCall, ScriptCall};
 
 /// Takes one step of a build. A limit fails the build, because a retry would meet it again.
-pub(super) fn build_index(cx: &Context<'_>, txn: &mut Transaction) -> Result<StepResult> {
-    match build::step(txn).and_then(|more| cx.limits.check_quotas(txn).map(|()| more)) {
+pub(super) fn build_index(
+    cx: &Context<'_>,
+    txn: &mut Transaction,
+    scale: usize,
+) -> Result<StepResult> {
+    match build::step(txn, scale).and_then(|more| cx.limits.check_quotas(txn).map(|()| more)) {
         Ok(true) => Ok(StepResult::More),
         Ok(false) => Ok(StepResult::Done),
         Err(error @ (Error::Quota { .. } | Error::TooLarge { .. } | Error::ScriptLimit { .. })) => {
@@ -37,15 +42,8 @@ pub(super) fn migrate_key(
     call: &ScriptCall,
 ) -> Result<StepResult> {
     let Some((before, after, key)) = next_key(call, txn)? else { return Ok(StepResult::Skipped) };
-    let vars = Arc::new(BTreeMap::from([("key".into(), key.clone())]));
-    let found = prepare_unattended(ScriptCall { vars, ..call.clone() }, cx.request.seed, txn);
-    let result = found.and_then(|found| {
-        if hex::encode(found.0.script.sha256) != before.sha256 {
-            return Err(Error::Conflict("the script was changed during the migration".to_owned()));
-        }
-        check_status(&call_unattended(cx, txn, &found)?)?;
-        after.check_writes(txn)
-    });
+    let result = prepare_migration(&before, call, &key, cx.request.seed, txn)
+        .and_then(|found| check_migrated(&after, &call_unattended(cx, txn, &found)?, txn));
     match result {
         Ok(()) => Ok(StepResult::Done),
         Err(error) if is_node_failure(&error) => Err(error),
@@ -55,6 +53,28 @@ pub(super) fn migrate_key(
             before.fail(txn, &key, &error).map(|()| StepResult::Failed)
         }
     }
+}
+
+/// Prepares the call for one key. A dry run uses this too.
+pub fn prepare_migration(
+    migration: &Migration,
+    call: &ScriptCall,
+    key: &Bytes,
+    seed: u64,
+    txn: &mut Transaction,
+) -> Result<(PreparedCall, Caller<'static>)> {
+    let vars = Arc::new(BTreeMap::from([("key".into(), key.clone())]));
+    let found = prepare_unattended(ScriptCall { vars, ..call.clone() }, seed, txn)?;
+    if hex::encode(found.0.script.sha256) != migration.sha256 {
+        return Err(Error::Conflict("the script was changed during the migration".to_owned()));
+    }
+    Ok(found)
+}
+
+/// Fails unless the call has migrated its key, which the cursor of `migration` has passed. A dry run uses this too.
+pub fn check_migrated(migration: &Migration, answer: &Response, txn: &Transaction) -> Result<()> {
+    check_status(answer)?;
+    migration.check_writes(txn)
 }
 
 /// The migration before and after its next key, and that key; `None` if the script has nothing to do in this step.

@@ -51,6 +51,8 @@ pub use self::diagnostics::logs::{LogKind, LogPage, LogPosition, Logged};
 pub use self::diagnostics::stats::Run;
 pub use self::diagnostics::stats::{ScriptStats, Stats};
 pub use self::diagnostics::usage::{BucketUsage, Counters, Figure, Parts, Usage};
+pub use self::failure::is_node_failure;
+pub use self::index::{check_migrated, prepare_migration};
 pub use self::job_step::{Action, BatchTime, Step};
 pub use self::output::{CallResult, Evaluation, Output, StepResult, Written};
 pub use self::prepare::prepare;
@@ -105,8 +107,8 @@ fn evaluate_as(cx: &mut Context<'_>, overlay: Overlay, is_prefetch: bool) -> Eva
             moves::raise_revision(cx, txn, *above, credential)
         }
         BucketRequest::Step(step) => jobs::step(cx, txn, step).map(Ran::Step),
-        BucketRequest::BuildIndex(time) => {
-            time.measure(|| index::build_index(cx, txn)).map(Ran::Step)
+        BucketRequest::BuildIndex(scale, time) => {
+            time.measure(|| index::build_index(cx, txn, *scale)).map(Ran::Step)
         }
         BucketRequest::RenewBounds(bounds) => {
             erasure::renew_bounds(txn, bounds).map(|()| Ran::Step(StepResult::Done))

@@ -51,8 +51,8 @@ pub enum BucketRequest {
     ChangeJobs(Box<jobs::Change>),
     /// A step of a scheduled job.
     Step(Box<Step>),
-    /// A step of building or deleting an index.
-    BuildIndex(Arc<BatchTime>),
+    /// A step of building or deleting an index, and how many times as large as usual it may be.
+    BuildIndex(usize, Arc<BatchTime>),
     /// Renews stale bounds of counted indexes, for an erasure.
     RenewBounds(Vec<bytes::Bytes>),
     /// Runs the script of a migration for its next key.

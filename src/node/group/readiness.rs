@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use kvdb_core::clock::{ClockAndRandom, Skew, is_skewed};
 use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::{Command, CommandId, DIRECTORY, Effect, Row, Write, store};
-use kvdb_core::version::FLOOR;
+use kvdb_core::version::{FLOOR, VERSION};
 use kvdb_replica::raft::{Leadership, RaftGroup};
 use kvdb_replica::storage::State;
 use tokio::sync::watch;
@@ -215,9 +215,11 @@ async fn reach_floor(raft: &RaftGroup, state: &State, term: u64, now: u64) -> Re
     if is_reached()? {
         return Ok(());
     }
-    tracing::info!(to = FLOOR, "raising the cluster version");
     let directory = store::meta(&state.latest(), DIRECTORY)?.unwrap_or_default();
-    let row = Write { row: Row::cluster_version(), value: Some(FLOOR.to_string().into()) };
+    // A new cluster has no earlier release to go back to.
+    let to = if directory.revision == 0 { VERSION } else { FLOOR };
+    tracing::info!(to, "raising the cluster version");
+    let row = Write { row: Row::cluster_version(), value: Some(to.to_string().into()) };
     let command = Command {
         bucket: DIRECTORY,
         prev: directory.head,

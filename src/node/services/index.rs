@@ -9,6 +9,7 @@ use kvdb_core::kv::migration::{Migration, MigrationState};
 use kvdb_core::kv::{BucketId, ScriptName, SharedView, store, transaction};
 use kvdb_engine::eval::{BatchTime, BucketRequest};
 use kvdb_engine::script::{CallKind, HttpRequest, ScriptCall};
+use kvdb_replica::raft::applied_index;
 use tokio::sync::Semaphore;
 
 use crate::group::driver::{Progress, Work};
@@ -22,11 +23,39 @@ const BATCH_KEYS_MAX: usize = 256;
 /// While clients write, each batch is followed by a pause of this many times its running time.
 const PAUSE_FACTOR: u32 = 3;
 
+/// The maximum scale of a build's step. RocksDB inserts long sorted runs faster.
+const SCALE_MAX: usize = 64;
+/// A step is at most this fraction of the work before it.
+const SCALE_SHARE: usize = 16;
+
+/// Lets a build's steps grow until the first write by anything else, in any bucket: large steps would delay the next ones too.
+#[derive(Default)]
+struct StepScale {
+    /// The sum of the scales so far.
+    total: usize,
+    /// The applied index after the last step.
+    index: Option<u64>,
+    has_met_writes: bool,
+}
+
+impl StepScale {
+    fn next(&self) -> usize {
+        if self.has_met_writes { 1 } else { (self.total / SCALE_SHARE).clamp(1, SCALE_MAX) }
+    }
+
+    /// Notes that the log has reached `index`, and that up to `own` of its new entries are steps.
+    fn note(&mut self, own: u64, index: u64) {
+        self.total += self.next();
+        self.has_met_writes |= self.index.replace(index).is_some_and(|last| index > last + own);
+    }
+}
+
 struct Backfill {
     group: Group,
     bucket: BucketId,
     turns: Arc<Semaphore>,
     batch_keys: usize,
+    scale: StepScale,
 }
 
 /// The work that a bucket has left.
@@ -66,7 +95,9 @@ impl Work for Backfill {
         // Clients wait only while the steps run. The time until they commit must not shrink the batch.
         let time = Arc::new(BatchTime::default());
         let mut steps = Vec::from_iter(
-            pending.has_builds.then(|| BucketRequest::BuildIndex(Arc::clone(&time))),
+            pending
+                .has_builds
+                .then(|| BucketRequest::BuildIndex(self.scale.next(), Arc::clone(&time))),
         );
         if let Some(script) = pending.migration {
             let call = ScriptCall::new(
@@ -84,10 +115,12 @@ impl Work for Backfill {
                 store::meta(&group.state().latest(), *bucket)?.map_or(0, |meta| meta.revision),
             )
         };
-        let expected = revision()? + steps.len() as u64;
+        let own = steps.len() as u64;
+        let expected = revision()? + own;
         let results =
             join_all(steps.into_iter().map(|step| group.executor().step(*bucket, step))).await;
         let has_clients = revision()? > expected;
+        self.scale.note(own, applied_index(&group.state().latest())?);
         drop(turn);
         results.into_iter().try_for_each(|result| result.map(drop))?;
         metrics::count_index_build_steps(pending.has_builds.into());
@@ -115,8 +148,27 @@ pub(super) async fn run(group: &Group) -> Next {
                 bucket,
                 turns: Arc::clone(&turns),
                 batch_keys: 8,
+                scale: StepScale::default(),
             },
         )
         .await;
     Next::Interval
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn steps_grow_until_something_else_writes() {
+        let (mut scale, mut index, mut scales) = (StepScale::default(), 100, Vec::new());
+        for others in [[0; 120], [1; 120], [0; 120]].concat() {
+            scales.push(scale.next());
+            index += 1 + others;
+            scale.note(1, index);
+        }
+        assert_eq!(scales[..32], [1; 32]);
+        assert!(scales[..=120].is_sorted() && scales[120] == SCALE_MAX, "{scales:?}");
+        assert_eq!(scales[121..], [1; 239]);
+    }
 }

@@ -1,15 +1,20 @@
 //! Builds indexes and deletes their rows, in steps. Each step stores its progress in the catalog, in the same command, so
 //! a new leader continues where the last one stopped.
+//!
+//! A search for duplicates costs several times as much as writing an entry. So a unique index is built like any other, and one scan
+//! then compares neighbours. Clients' writes are checked throughout, so no duplicate can appear behind that scan.
 
 use bytes::Bytes;
 
 use super::catalog::{Catalog, Index, State};
-use super::entries::{Entries, Parsed};
-use super::maintain::{Rejection, admit, write};
+use super::entries::{Entries, Parsed, Parts};
+use super::maintain::{Rejection, admit, expiry, holder, insert, measure};
 use crate::error::Result;
 use crate::kv::keyspace::{Row, Table, prefix_end};
 use crate::kv::record::Record;
+use crate::kv::store;
 use crate::kv::transaction::Transaction;
+use crate::version;
 
 /// Maximum records of a step, their bytes, and the rows that it writes. The bucket's other requests wait meanwhile.
 const RECORDS_MAX: usize = if crate::IN_UNIT_TESTS { 3 } else { 256 };
@@ -17,10 +22,11 @@ const BYTES_MAX: usize = 256 << 10;
 const ROWS_MAX: usize = 4 * RECORDS_MAX;
 
 /// Takes the next step of a deletion, which frees space within the quota, or else of the oldest build. Returns true if there is more to do.
-pub fn step(txn: &mut Transaction) -> Result<bool> {
+/// A build's step may be `scale` times as large as the limits above.
+pub fn step(txn: &mut Transaction, scale: usize) -> Result<bool> {
     Catalog::update(txn, |catalog, txn| {
         match oldest_build(catalog).filter(|_| catalog.garbage.is_empty()) {
-            Some(number) => advance(catalog, txn, number)?,
+            Some(number) => advance(catalog, txn, number, scale)?,
             None => delete_rows(catalog, txn)?,
         }
         Ok(catalog.has_work())
@@ -38,61 +44,110 @@ pub fn fail(txn: &mut Transaction, why: String) -> Result<()> {
 }
 
 fn oldest_build(catalog: &Catalog) -> Option<u32> {
-    catalog
-        .indexes
-        .iter()
-        .find(|index| matches!(index.state, State::Building { .. }))
-        .map(|index| index.number)
+    catalog.indexes.iter().find(|index| index.is_building()).map(|index| index.number)
 }
 
-/// Indexes the next records of a build.
-pub(super) fn advance(catalog: &mut Catalog, txn: &mut Transaction, number: u32) -> Result<()> {
+/// Takes the next step of a build.
+pub(super) fn advance(
+    catalog: &mut Catalog,
+    txn: &mut Transaction,
+    number: u32,
+    scale: usize,
+) -> Result<()> {
     let Some(index) = catalog.indexes.iter().find(|index| index.number == number) else {
         return Ok(());
     };
-    let State::Building { next, scanned } = &index.state else { return Ok(()) };
-    let end = prefix_end(index.definition.prefix.as_bytes());
-    let (rows, mut rest) = read(txn, Table::Key, next, end.as_deref(), RECORDS_MAX)?;
-    let (mut scanned, written) = (*scanned, txn.write_count());
-    for (key, row) in rows {
-        if txn.write_count() - written >= ROWS_MAX || txn.is_half_full() {
-            rest = Some(key);
-            break;
+    let state = match &index.state {
+        State::Building { next, scanned } => {
+            add_records(catalog, txn, index, (next, *scanned), scale)?
         }
-        if let Err(rejection) = add(catalog, txn, index, &key, &Record::decode(&row)?)? {
-            catalog.set_state(number, rejection.failure(&key));
-            return Ok(());
-        }
-        scanned += 1;
-    }
-    let done = if index.is_staged { State::Built } else { State::Active };
-    catalog.set_state(number, rest.map_or(done, |next| State::Building { next, scanned }));
+        State::Checking { next, scanned } => check_entries(txn, index, (next, *scanned), scale)?,
+        State::Built | State::Active | State::Failed(_) => return Ok(()),
+    };
+    catalog.set_state(number, state);
     Ok(())
 }
 
-fn add(
+fn complete(index: &Index) -> State {
+    if index.is_staged { State::Built } else { State::Active }
+}
+
+fn add_records(
     catalog: &Catalog,
     txn: &mut Transaction,
     index: &Index,
-    key: &[u8],
-    record: &Record,
-) -> Result<std::result::Result<(), Rejection>> {
-    let (parsed, none) = (Parsed::new(key, record), Entries::default());
+    (next, mut scanned): (&[u8], u64),
+    scale: usize,
+) -> Result<State> {
+    // The first step searches, so that it can complete a small index.
+    let defers = index.definition.unique
+        && scanned > 0
+        && store::cluster_version(&*txn.view)? >= version::UNIQUE_SCANS;
+    let end = prefix_end(index.definition.prefix.as_bytes());
+    let limits = (RECORDS_MAX * scale, BYTES_MAX * scale);
+    let (rows, mut rest) = read_within(txn, Table::Key, next, end.as_deref(), limits)?;
+    let written = txn.write_count();
+    for (key, row) in rows {
+        if txn.write_count() - written >= ROWS_MAX * scale || txn.is_half_full() {
+            rest = Some(key);
+            break;
+        }
+        match entries_of(catalog, txn, index, (&key, &Record::from_row(row)?), defers)? {
+            Ok(entries) => insert(txn, index, entries)?,
+            Err(rejection) => return Ok(rejection.failure(&key)),
+        }
+        scanned += 1;
+    }
+    Ok(match rest {
+        Some(next) => State::Building { next, scanned },
+        None if defers => State::Checking { next: index.prefix().into(), scanned },
+        None => complete(index),
+    })
+}
+
+fn entries_of(
+    catalog: &Catalog,
+    txn: &mut Transaction,
+    index: &Index,
+    (key, record): (&[u8], &Record),
+    defers: bool,
+) -> Result<std::result::Result<Entries, Rejection>> {
+    let parsed = Parsed::new(key, record);
     let others = catalog
         .indexes
         .iter()
         .filter(|other| other.covers(key) && !catalog.is_being_replaced(other));
     let sizes = others.filter_map(|other| parsed.entries(other).ok()).map(|entries| entries.size());
     let mut size = sizes.fold((0, 0), |sum, size| (sum.0 + size.0, sum.1 + size.1));
-    // An expired record cannot violate anything, but the sweep expects its entries.
-    let entries = match txn.is_alive(record.expires_at) {
-        true => admit(txn, index, &parsed, &none, &mut size)?,
-        false => Ok(parsed.entries(index).unwrap_or_default()),
-    };
-    entries.map_or_else(
-        |rejection| Ok(Err(rejection)),
-        |entries| write(txn, index, &none, &entries).map(Ok),
-    )
+    match txn.is_alive(record.expires_at) {
+        // An expired record cannot violate anything, but the sweep expects its entries.
+        false => Ok(Ok(parsed.entries(index).unwrap_or_default())),
+        true if defers => Ok(measure(index, &parsed, &mut size)),
+        true => admit(txn, index, &parsed, &Entries::default(), &mut size),
+    }
+}
+
+/// Looks for duplicates. Of two live entries with the same values, the first has a successor with those values too.
+fn check_entries(
+    txn: &mut Transaction,
+    index: &Index,
+    (next, scanned): (&[u8], u64),
+    scale: usize,
+) -> Result<State> {
+    let (end, limits) = (prefix_end(&index.prefix()), (ROWS_MAX * scale, BYTES_MAX * scale));
+    let (rows, rest) = read_within(txn, Table::Entry, next, end.as_deref(), limits)?;
+    let successors = rows.iter().skip(1).map(|(name, _)| name).chain(&rest);
+    for ((name, value), successor) in rows.iter().zip(successors) {
+        let own = Parts::of(index, name)?;
+        if !own.has_null
+            && successor.starts_with(&own.values)
+            && txn.is_alive(expiry(txn, index, name, value)?)
+            && let Some(other) = holder(txn, index, name)?
+        {
+            return Ok(Rejection::Duplicate(own.key).failure(&other));
+        }
+    }
+    Ok(rest.map_or_else(|| complete(index), |next| State::Checking { next, scanned }))
 }
 
 fn delete_rows(catalog: &mut Catalog, txn: &mut Transaction) -> Result<()> {
@@ -120,10 +175,20 @@ pub(super) fn read(
     end: Option<&[u8]>,
     limit: usize,
 ) -> Result<(Rows, Option<Bytes>)> {
+    read_within(txn, table, start, end, (limit, BYTES_MAX))
+}
+
+fn read_within(
+    txn: &Transaction,
+    table: Table,
+    start: &[u8],
+    end: Option<&[u8]>,
+    (rows_max, bytes_max): (usize, usize),
+) -> Result<(Rows, Option<Bytes>)> {
     let (mut rows, mut bytes) = (Vec::new(), 0);
     for (stepped, row) in txn.merged(table, start, end, false).enumerate() {
         let (name, value) = row?;
-        if stepped >= limit || bytes >= BYTES_MAX {
+        if stepped >= rows_max || bytes >= bytes_max {
             return Ok((rows, Some(name)));
         }
         bytes += name.len() + value.as_ref().map_or(0, Bytes::len);

@@ -87,6 +87,8 @@ pub(super) enum State {
     Active,
     /// It has no rows, and stays only to report the reason.
     Failed(String),
+    /// All keys have entries, but those from `next` on may have duplicates. Needs [`crate::version::UNIQUE_SCANS`].
+    Checking { next: Bytes, scanned: u64 },
 }
 
 /// The state of an index.
@@ -182,8 +184,7 @@ impl Catalog {
 
     /// Returns true if an index is being built or deleted.
     pub fn has_work(&self) -> bool {
-        !self.garbage.is_empty()
-            || self.indexes.iter().any(|index| matches!(index.state, State::Building { .. }))
+        !self.garbage.is_empty() || self.indexes.iter().any(Index::is_building)
     }
 
     pub(super) fn active(&self, name: &str) -> Option<&Index> {
@@ -193,7 +194,7 @@ impl Catalog {
     /// Returns true if another version of an active index is being built, or waits for a push.
     pub(super) fn is_being_replaced(&self, index: &Index) -> bool {
         let replaces = |other: &Index| {
-            matches!(other.state, State::Building { .. } | State::Built)
+            (other.is_building() || other.state == State::Built)
                 && (other.name == index.name
                     || self.renamed_by(other).is_some_and(|old| old.number == index.number))
         };
@@ -230,7 +231,7 @@ impl Catalog {
         match index.state {
             State::Failed(_) => self.garbage.push(index.first_row()),
             State::Active => self.remove(|other| other.name == name && other.number != number),
-            State::Building { .. } | State::Built => {}
+            State::Building { .. } | State::Checking { .. } | State::Built => {}
         }
     }
 }
@@ -260,6 +261,10 @@ impl Index {
         Folding { rules: self.rules, ignores_accents: field.ignores_accents }
     }
 
+    pub(super) fn is_building(&self) -> bool {
+        matches!(self.state, State::Building { .. } | State::Checking { .. })
+    }
+
     pub(super) fn is_active(&self) -> bool {
         self.state == State::Active
     }
@@ -274,7 +279,7 @@ impl Index {
         key.starts_with(self.definition.prefix.as_bytes())
             && match &self.state {
                 State::Building { next, .. } => *key < **next,
-                State::Built | State::Active => true,
+                State::Checking { .. } | State::Built | State::Active => true,
                 State::Failed(_) => false,
             }
     }

@@ -207,14 +207,16 @@ impl Catalog {
             state,
             ..index
         });
-        advance(self, txn, self.last_number)?;
+        advance(self, txn, self.last_number, 1)?;
         Ok(self.last_number)
     }
 }
 
 fn describe(txn: &Transaction, index: &Index) -> Result<IndexInfo> {
     let (state, scanned, error) = match &index.state {
-        State::Building { scanned, .. } => (IndexState::Building, Some(*scanned), None),
+        State::Building { scanned, .. } | State::Checking { scanned, .. } => {
+            (IndexState::Building, Some(*scanned), None)
+        }
         State::Built => (IndexState::Staged, None, None),
         State::Active => (IndexState::Ready, None, None),
         State::Failed(why) => (IndexState::Failed, None, Some(why.clone())),
@@ -267,7 +269,7 @@ pub fn switch(txn: &mut Transaction, wanted: &BTreeMap<String, Definition>) -> R
             {
                 Some(State::Active) => continue,
                 Some(State::Failed(why)) => format!("cannot be built: {why}"),
-                Some(State::Building { .. }) | None => {
+                Some(State::Building { .. } | State::Checking { .. }) | None => {
                     "is not built yet: stage it and wait, as `kvdb push` does".to_owned()
                 }
                 Some(State::Built) => {

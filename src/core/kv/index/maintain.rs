@@ -59,7 +59,7 @@ pub(in crate::kv) fn maintain(
     let Some(catalog) = txn.catalog()? else { return Ok(()) };
     let mut indexes: Vec<_> = catalog.indexes.iter().filter(|index| index.covers(key)).collect();
     if mutant::is(Mutant::BuildSkipsWritten) {
-        indexes.retain(|index| !matches!(index.state, State::Building { .. }));
+        indexes.retain(|index| !index.is_building());
     }
     if indexes.is_empty() {
         return Ok(());
@@ -110,7 +110,20 @@ pub(in crate::kv) fn maintain(
     })
 }
 
-/// Computes and checks the entries of a record, and adds their number and bytes to `size`.
+/// Computes the entries of a record, and adds their number and bytes to `size`.
+pub(super) fn measure(
+    index: &Index,
+    record: &Parsed<'_>,
+    size: &mut (usize, usize),
+) -> std::result::Result<Entries, Rejection> {
+    let entries = record.entries(index).map_err(Rejection::Other)?;
+    let (count, bytes) = entries.size();
+    check_size(size.0 + count, size.1 + bytes).map_err(Rejection::Other)?;
+    *size = (size.0 + count, size.1 + bytes);
+    Ok(entries)
+}
+
+/// Does the same, and also looks for duplicates.
 pub(super) fn admit(
     txn: &mut impl Rows,
     index: &Index,
@@ -118,15 +131,9 @@ pub(super) fn admit(
     before: &Entries,
     size: &mut (usize, usize),
 ) -> Result<std::result::Result<Entries, Rejection>> {
-    let entries = record.entries(index).and_then(|entries| {
-        let (count, bytes) = entries.size();
-        check_size(size.0 + count, size.1 + bytes)?;
-        *size = (size.0 + count, size.1 + bytes);
-        Ok(entries)
-    });
-    let entries = match entries {
+    let entries = match measure(index, record, size) {
         Ok(entries) => entries,
-        Err(why) => return Ok(Err(Rejection::Other(why))),
+        rejected => return Ok(rejected),
     };
     // A record with a TTL may have expired, and another may have taken its values since.
     let is_held = |name: &Bytes| before.value.is_empty() && before.names.contains(name);
@@ -145,14 +152,21 @@ pub(super) fn holder(txn: &mut impl Rows, index: &Index, name: &Bytes) -> Result
         return Ok(None);
     }
     let end = prefix_end(&own.values).unwrap_or_default();
-    let rows: Vec<_> = txn.entries(&own.values, &end).collect::<Result<_>>()?;
+    let mut rows = Vec::new();
+    for row in txn.entries(&own.values, &end) {
+        let (other, Some(value)) = row? else { continue };
+        // An unchecked build may have any number of duplicates, and one that cannot expire is enough.
+        let is_enough = value.is_empty() && other != name && !index.is_outdated();
+        rows.push((other, value));
+        if is_enough {
+            break;
+        }
+    }
     for (name, value) in rows {
         let key = name.slice(own.values.len()..);
         let is_ignored = mutant::is(Mutant::UniqueIgnoresOverlay)
             && txn.is_proposed(&Row { table: Table::Entry, name: name.clone() });
-        if let Some(value) = value.filter(|_| key != own.key && !is_ignored)
-            && txn.is_alive(expiry(txn, index, &name, &value)?)
-        {
+        if key != own.key && !is_ignored && txn.is_alive(expiry(txn, index, &name, &value)?) {
             return Ok(Some(key));
         }
     }
@@ -180,27 +194,47 @@ pub(super) fn expiry(
 }
 
 /// Writes the difference between a record's old and new entries.
-pub(super) fn write(
-    txn: &mut impl Rows,
-    index: &Index,
-    before: &Entries,
-    after: &Entries,
-) -> Result<()> {
+///
+/// Each is looked up, although the old record implies its value. The bucket's digest needs the value that is really stored: after a
+/// wrong guess, an index that a rebuild could repair would make every scrub and every backup fail.
+fn write(txn: &mut impl Rows, index: &Index, before: &Entries, after: &Entries) -> Result<()> {
     let removed = before.names.difference(&after.names).map(|name| (name, None));
     let is_changed = |name: &&Bytes| before.value != after.value || !before.names.contains(*name);
     let added = after.names.iter().filter(is_changed).map(|name| (name, Some(after.value.clone())));
     for (name, value) in removed.chain(added) {
         let row = Row { table: Table::Entry, name: name.clone() };
-        let (old, is_added) = (txn.current(&row)?, value.is_some());
-        txn.write_row(row, old.as_ref(), value)?;
-        if index.definition.counted && old.is_some() != is_added {
-            Tree(index).count(txn, name, is_added)?;
-        }
+        let old = txn.current(&row)?;
+        write_entry(txn, index, row, old.as_ref(), value)?;
     }
-    if before.is_skipped != after.is_skipped {
-        let skipped =
-            index.skipped(txn)?.saturating_add_signed(if after.is_skipped { 1 } else { -1 });
-        txn.put_row(index.skipped_row(), Some(encoding::encode(&skipped)?.into()))?;
+    count_skipped(txn, index, i64::from(after.is_skipped) - i64::from(before.is_skipped))
+}
+
+/// Writes the entries of a record that a build has just reached. It can have none yet.
+pub(super) fn insert(txn: &mut impl Rows, index: &Index, entries: Entries) -> Result<()> {
+    for name in entries.names {
+        let row = Row { table: Table::Entry, name };
+        write_entry(txn, index, row, None, Some(entries.value.clone()))?;
     }
-    Ok(())
+    count_skipped(txn, index, entries.is_skipped.into())
+}
+
+fn write_entry(
+    txn: &mut impl Rows,
+    index: &Index,
+    row: Row,
+    old: Option<&Bytes>,
+    value: Option<Bytes>,
+) -> Result<()> {
+    let is_added = value.is_some();
+    let counted = (index.definition.counted && old.is_some() != is_added).then(|| row.name.clone());
+    txn.write_row(row, old, value)?;
+    counted.map_or(Ok(()), |name| Tree(index).count(txn, &name, is_added))
+}
+
+fn count_skipped(txn: &mut impl Rows, index: &Index, change: i64) -> Result<()> {
+    if change == 0 {
+        return Ok(());
+    }
+    let skipped = index.skipped(txn)?.saturating_add_signed(change);
+    txn.put_row(index.skipped_row(), Some(encoding::encode(&skipped)?.into()))
 }

@@ -109,7 +109,7 @@ impl Reader {
         }
         let why = match index.state {
             State::Active => return Ok(Reader { catalog, name: name.to_owned() }),
-            State::Building { .. } => "it is being built",
+            State::Building { .. } | State::Checking { .. } => "it is being built",
             State::Built => "it waits for the push of its app",
             State::Failed(_) => "its build has failed",
         };

@@ -1,6 +1,7 @@
 //! Tests of indexes on the store in memory. Steps and trees are tiny here, so that few records reach every case.
 
 mod bounds;
+mod builds;
 mod nested;
 mod oracle;
 mod rules;
@@ -95,7 +96,7 @@ impl Db {
     }
 
     fn finish_builds(&mut self) {
-        while self.run(build::step).unwrap() {}
+        while self.run(|txn| build::step(txn, 1)).unwrap() {}
     }
 
     fn change(&mut self, change: &Change) -> Result<()> {

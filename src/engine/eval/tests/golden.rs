@@ -120,7 +120,7 @@ impl Runner {
                 next(args)?,
             )?))),
             "job" | "settle" => BucketRequest::Step(Box::new(self.job_step(args)?)),
-            "build" => BucketRequest::BuildIndex(Arc::default()),
+            "build" => BucketRequest::BuildIndex(1, Arc::default()),
             "migrate" => {
                 let call = call(next(args)?, HttpRequest::default());
                 BucketRequest::MigrateKey(call.of_kind(CallKind::Migration), Arc::default())

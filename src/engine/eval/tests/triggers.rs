@@ -162,7 +162,7 @@ fn writer_of(kind: &BucketRequest) -> Option<&'static str> {
         | B::CreateClusterToken(_)
         | B::RevokeClusterToken(_)
         | B::ChangeJobs(_)
-        | B::BuildIndex(_)
+        | B::BuildIndex(..)
         | B::RenewBounds(_)
         | B::RaiseRevision(..)
         | B::Maintenance(M::Tick { .. } | M::RaiseVersion(_) | M::SetClockDoubt(_)) => return None,

@@ -168,7 +168,7 @@ impl World {
                 let change = if self.rng.bool() { Change::Rebuild } else { Change::Drop };
                 self.db.change(&change(named(index))).unwrap();
             }
-            105..150 => drop(self.db.run(build::step).unwrap()),
+            105..150 => drop(self.db.run(|txn| build::step(txn, 1)).unwrap()),
             150..160 => self.db.settle(),
             _ if self.is_ready(index) && index != "unique" => self.compare(index),
             _ => {}
