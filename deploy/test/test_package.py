@@ -112,7 +112,7 @@ def test_installed_started_removed_and_purged(debian: Debian) -> None:
     exposure = debian.run("systemd-analyze", "security", "--offline=true", "--threshold=20", "kvdb.service")
     assert "Overall exposure level" in exposure
     assert (debian.root / "usr/share/man/man1/kvdb-start.1.gz").exists()
-    for file in ("html/guides/service.html", "src/clients/python/src/kvdb/__init__.py", "src/clients/js/src/index.js"):
+    for file in ("html/getting-started.html", "src/clients/python/src/kvdb/__init__.py", "src/clients/js/src/index.js"):
         assert (debian.root / "usr/share/doc/kvdb" / file).exists()
     assert not list((debian.root / "usr/share/doc/kvdb").glob("*/**/*.gz"))
     assert "cluster" in debian.run("bash", "-c", COMPLETE)

@@ -50,8 +50,8 @@ def block(clusters, installation):
         return re.sub(r"localhost:741(\d)", lambda port: clusters["default"].nodes[int(port[1]) - 1].address, text)
 
     commands = re.findall(r"^\$ (.*<<'END'\n(?s:.*?)^END$|.*)", block(MANUAL, ""), re.MULTILINE)
-    token = installation.run("bash", "-ec", "\n".join(commands)).split("access_token=")[1].strip()
-    return lambda page, language: block(page, language).replace("ACCESS_TOKEN", token)
+    installation.run("bash", "-ec", "\n".join(commands))
+    return block
 
 
 def test_the_javascript_example_is_strict_typescript(block, installation):

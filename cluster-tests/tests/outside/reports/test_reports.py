@@ -213,7 +213,7 @@ def test_the_history_names_each_writer(sh, http, tmp_path):
 
 
 def test_the_recipe_for_events_keeps_the_order_of_a_batch(sh, http):
-    http.put("/shop/scripts/event", content=script("script-recipes.md", "event.lua")).raise_for_status()
+    http.put("/shop/scripts/event", content=script("scripts.md", "event.lua")).raise_for_status()
     texts = [f"text {n}" for n in range(200)]
     batch = "\n".join(json.dumps({"run": "event", "params": {"text": text}}) for text in texts)
     http.post("/shop/scripts/", content=batch).raise_for_status()

@@ -12,7 +12,7 @@ import pytest
 from servers import DEADLINE, GUIDE, Cluster, code_blocks, wait_for
 
 EXAMPLE = Path(checkout.__file__).parent
-PAGE = GUIDE.with_name("service.md").read_text()
+PAGE = (GUIDE.parents[1] / "getting-started.md").read_text().partition("\n## Use KVdb from a service\n")[2]
 CALLERS = 64
 
 

@@ -20,11 +20,11 @@ PARSE = """([html, url]) => {
 TASKS = {
     "access-control": ["access control"],
     "backup": ["backup", "backups", "back up", "encrypt backup"],
-    "connect": ["python", "javascript"],
+    "clients": ["python", "javascript"],
     "console": ["console"],
     "coordination": ["lock", "queue", "rate limit", "elect leader"],
     "deploy": ["deploy cluster"],
-    "files": ["upload file"],
+    "app-recipes": ["upload file", "openid", "tenant"],
     "growing": ["move bucket"],
     "indexes": ["index", "indexes", "migrate", "leaderboard"],
     "install": ["install", "docker"],
@@ -38,12 +38,10 @@ TASKS = {
     "recovery": ["recovery", "corruption", "quorum loss"],
     "regions": ["regions"],
     "restore": ["restore"],
-    "retries": ["retry", "idempotency"],
+    "guarantees": ["retry", "idempotency"],
     "security": ["security", "erase"],
-    "sign-in": ["openid"],
     "sizing": ["sizing", "memory", "disk full"],
     "team": ["rotate access key"],
-    "tenants": ["tenant"],
     "tls": ["TLS", "certificate"],
     "triggers": ["trigger"],
     "troubleshooting": ["troubleshooting"],
@@ -108,6 +106,6 @@ def test_a_search_for_a_task_finds_its_guide_first(search):
     for guide, queries in TASKS.items():
         for query in queries:
             first = next(iter(search(query)), "nothing")
-            if f"/guides/{guide}.html" not in first:
+            if f"/{guide}.html" not in first:
                 missed.append(f"{query}: {first}")
     assert not missed, "\n".join(missed)

@@ -99,7 +99,7 @@ class CorsStore(BaseHTTPRequestHandler):
     """Keeps uploads, under the guide's CORS rule. rclone cannot do that: it rejects preflight requests."""
 
     def respond(self, status):
-        (rule,) = json.loads(*blocks("files.md", "json"))["CORSRules"]
+        (rule,) = json.loads(*blocks("app-recipes.md", "json"))["CORSRules"]
         self.send_response(status)
         for origin in rule["AllowedOrigins"]:
             self.send_header("access-control-allow-origin", origin.replace("https://app.example.com", self.server.app))

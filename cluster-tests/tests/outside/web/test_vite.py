@@ -42,7 +42,7 @@ FOLLOW = """([path, deadline]) => new Promise((resolve) => {
 
 
 def from_guide(language):
-    section = GUIDE.with_name("files.md").read_text().partition("\n## Vite\n")[2]
+    section = GUIDE.with_name("app-recipes.md").read_text().partition("\n## Vite\n")[2]
     (block,) = code_blocks(section, language)
     return block
 
