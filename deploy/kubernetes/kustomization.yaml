@@ -1,4 +1,4 @@
-# kvdb.yaml with TLS: `kubectl apply -k deploy/kubernetes`. docs/guides/deploy.md says how to create the secrets.
+# kvdb.yaml with TLS: `kubectl apply -k deploy/kubernetes`. docs/guides/kubernetes.md says how to create the secrets.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

@@ -1,4 +1,4 @@
-# Three nodes of KVdb on Kubernetes 1.27 or later. docs/guides/install.md installs them, and deploy.md beside it operates them.
+# Three nodes of KVdb on Kubernetes 1.27 or later. docs/guides/kubernetes.md says how to install and operate them.
 # For clients: any node that is ready.
 apiVersion: v1
 kind: Service
@@ -41,7 +41,7 @@ metadata:
   name: kvdb
   labels: {app.kubernetes.io/name: kvdb}
 spec:
-  # Before you lower this, remove the pods' members, or they still count towards the quorum (docs/guides/deploy.md).
+  # Before you lower this, remove the pods' members, or they still count towards the quorum (docs/guides/kubernetes.md).
   replicas: 3
   serviceName: kvdb-peers
   # A new cluster is founded once all pods are there. One after the other, the first would wait for ever.

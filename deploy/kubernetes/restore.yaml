@@ -1,4 +1,4 @@
-# Restores a backup into the volume of kvdb-0, before the StatefulSet exists. docs/guides/deploy.md has the steps.
+# Restores a backup into the volume of kvdb-0, before the StatefulSet exists. docs/guides/kubernetes.md has the steps.
 # The StatefulSet uses this claim because of its name. Give it the size and storage class of the claims in kvdb.yaml.
 apiVersion: v1
 kind: PersistentVolumeClaim

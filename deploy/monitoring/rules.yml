@@ -19,7 +19,7 @@ groups:
           description: >-
             Start the nodes that are down. If all run, check that they reach each other on the peer port; the log says
             why they do not. If machines are lost for good, replace their nodes as soon as a majority is back.
-          docs: guides/troubleshooting.md#requests-fail
+          docs: guides/monitoring.md#requests-fail
 
       - alert: KvdbNodeDown
         expr: up{job=~"kvdb.*"} == 0
@@ -55,7 +55,7 @@ groups:
             Unless its move or restore is still running, run `kvdb bucket move BUCKET --to URLS` again to complete the
             move, or with `--abort` to undo it. For a restore, run `kvdb restore --bucket BUCKET --in-place` again with
             the same options. `kvdb status` says which applies, and `kvdb bucket list` shows the bucket's name and state.
-          docs: guides/growing.md#interruptions
+          docs: guides/moves.md#interruptions
 
       - alert: KvdbNodeNotReady
         expr: kvdb_node_ready == 0
@@ -76,7 +76,7 @@ groups:
           description: >-
             Read the end of the node's log before each start: `this node cannot go on` names the reason. Without such
             a line, look for a crash, or for the system's out-of-memory killer in the kernel's log.
-          docs: guides/troubleshooting.md#node-exit-codes
+          docs: guides/monitoring.md#node-exit-codes
 
       # Without targets, none of the other alerts can fire.
       - alert: KvdbNoTargets
@@ -106,7 +106,7 @@ groups:
             The node runs, but does not answer the leader {{ $labels.instance }}: check the network between their peer
             ports, their certificates and the cluster secret. If Prometheus does not read this node, start it or add
             it to the targets; if it is gone for good, remove it from the cluster.
-          docs: guides/troubleshooting.md#requests-fail
+          docs: guides/monitoring.md#requests-fail
 
       # A follower that catches up is behind by less and less, and a silent one is not slow.
       - alert: KvdbFollowerBehind
@@ -144,7 +144,7 @@ groups:
           description: >-
             `kvdb status` names the two nodes. Check their link for congestion. If they are that far apart, set
             `--election-ms` on all nodes to the value that it suggests.
-          docs: guides/regions.md#timeouts
+          docs: guides/deploy.md#timeouts-between-nodes
 
       # A node looks names up only when it connects, so the warning can come and go.
       - alert: KvdbSlowLookups
@@ -260,7 +260,7 @@ groups:
           description: >-
             Look for other programs that write to this disk, and for a spent burst allowance of a cloud disk. Each
             write waits for a sync; give the data directory a disk of its own, with a latency below 10 ms.
-          docs: guides/troubleshooting.md#requests-fail
+          docs: guides/monitoring.md#requests-fail
 
   - name: kvdb-resources
     rules:
@@ -310,7 +310,7 @@ groups:
           description: >-
             Replace the certificate's files, for instance by `kvdb cert node N --renew`. The node reads them again
             without a restart.
-          docs: guides/tls.md#renew-certificates
+          docs: guides/security.md#renew-certificates
 
       - alert: KvdbCertificateEnds
         expr: kvdb_certificate_expiry_timestamp_seconds - time() < 2 * 86400
@@ -321,7 +321,7 @@ groups:
           description: >-
             Replace the certificate's files at once, for instance by `kvdb cert node N --renew`. After its end, clients
             or the other nodes refuse to speak to this node.
-          docs: guides/tls.md#renew-certificates
+          docs: guides/security.md#renew-certificates
 
   - name: kvdb-backup
     rules:
@@ -484,7 +484,7 @@ groups:
             The code in the answers says why: `overloaded` is a busy bucket or an exhausted share, which `kvdb top`
             finds, or a slow disk; `no_leader` is a lost majority; `behind` is a follower that lags. A 503 that
             a script chooses itself also counts.
-          docs: guides/troubleshooting.md#requests-fail
+          docs: guides/monitoring.md#requests-fail
 
       # KvdbOverloaded misses a small bucket in a busy cluster. The warning can end between two scrapes, hence the window.
       - alert: KvdbShedding
@@ -534,7 +534,7 @@ groups:
           description: >-
             Check that the bucket's new cluster runs, and that this cluster's nodes reach it and trust its certificate.
             If its URLs have changed, run `kvdb bucket move BUCKET --to URLS --forward` again.
-          docs: guides/growing.md#forwarding
+          docs: guides/moves.md#forwarding
 
       - alert: KvdbInternalErrors
         expr: |
@@ -574,4 +574,4 @@ groups:
           description: >-
             Look at the dashboard for what else is slow: syncs of a disk, a processor at its limit, or the network
             between the nodes. Long scripts in the same bucket also hold up its writes.
-          docs: guides/troubleshooting.md#requests-fail
+          docs: guides/monitoring.md#requests-fail

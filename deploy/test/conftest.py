@@ -39,7 +39,7 @@ def version(bundle: Path) -> str:
 
 @pytest.fixture(scope="session")
 def certificates(bundle: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Returns a directory with the certificates of docs/guides/deploy.md; those of clients are in `clients`."""
+    """Returns a directory with the certificates of docs/guides/kubernetes.md; those of clients are in `clients`."""
     kvdb, directory = bundle / "rootfs/usr/bin/kvdb", tmp_path_factory.mktemp("certificates")
     pods = [f"--name=kvdb-{ordinal}.kvdb-peers" for ordinal in range(3)]
     run(kvdb, "cert", "ca", "--dir", directory)

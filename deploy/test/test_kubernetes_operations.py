@@ -1,4 +1,4 @@
-"""Operating the Kubernetes manifests as docs/guides/deploy.md says: patches, scaling and restores."""
+"""Operating the Kubernetes manifests as docs/guides/kubernetes.md says: patches, scaling and restores."""
 
 from __future__ import annotations
 

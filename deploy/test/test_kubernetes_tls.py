@@ -1,4 +1,4 @@
-"""The Kubernetes manifests with TLS, set up as docs/guides/deploy.md says."""
+"""The Kubernetes manifests with TLS, set up as docs/guides/kubernetes.md says."""
 
 from __future__ import annotations
 

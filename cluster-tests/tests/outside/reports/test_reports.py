@@ -12,7 +12,7 @@ from contextlib import ExitStack, closing
 import pytest
 from servers import GUIDE, Cluster, code_blocks, kvdb, output, tool
 
-PAGE = GUIDE.with_name("reports.md").read_text()
+PAGE = GUIDE.with_name("data.md").read_text()
 FEBRUARY = "day LIKE '2026-02-%'"
 # The first and last days of February, and their neighbors.
 DAYS = ["2026-01-31", "2026-02-01", "2026-02-28", "2026-03-01"]
@@ -23,7 +23,7 @@ def blocks(heading):
     """Returns the shell blocks between a heading and the next one."""
     _, found, rest = PAGE.partition(f"## {heading}\n")
     assert found, f"the guide has no heading `{heading}`"
-    return code_blocks(rest.partition("\n## ")[0], "sh")
+    return code_blocks(rest.partition("\n##")[0], "sh")
 
 
 def script(guide, file):

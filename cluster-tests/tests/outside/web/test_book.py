@@ -18,33 +18,25 @@ PARSE = """([html, url]) => {
 }"""
 # Each guide, and the searches whose first result must be in it.
 TASKS = {
-    "access-control": ["access control"],
-    "backup": ["backup", "backups", "back up", "encrypt backup"],
-    "clients": ["python", "javascript"],
-    "console": ["console"],
-    "coordination": ["lock", "queue", "rate limit", "elect leader"],
-    "deploy": ["deploy cluster"],
+    "access": ["access control", "rotate access key"],
     "app-recipes": ["upload file", "openid", "tenant"],
-    "growing": ["move bucket"],
-    "indexes": ["index", "indexes", "migrate", "leaderboard"],
-    "install": ["install", "docker"],
-    "jobs": ["cron"],
-    "live": ["live query"],
-    "load": ["import", "export", "csv"],
-    "load-testing": ["load test"],
-    "membership": ["add node", "replace node"],
-    "monitoring": ["monitoring", "alerts", "health check"],
-    "proxy": ["proxy", "nginx"],
-    "recovery": ["recovery", "corruption", "quorum loss"],
-    "regions": ["regions"],
-    "restore": ["restore"],
+    "backup": ["backup", "backups", "back up", "encrypt backup", "restore"],
+    "clients": ["python", "javascript"],
+    "coordination": ["lock", "queue", "rate limit", "elect leader"],
+    "data": ["import", "export", "csv"],
+    "deploy": ["deploy cluster", "install", "docker", "proxy", "nginx", "regions"],
     "guarantees": ["retry", "idempotency"],
-    "security": ["security", "erase"],
-    "sizing": ["sizing", "memory", "disk full"],
-    "team": ["rotate access key"],
-    "tls": ["TLS", "certificate"],
+    "indexes": ["index", "indexes", "migrate", "leaderboard"],
+    "jobs": ["cron"],
+    "kubernetes": ["kubernetes"],
+    "live": ["live query"],
+    "membership": ["add node", "replace node"],
+    "monitoring": ["monitoring", "alerts", "health check", "console", "troubleshooting"],
+    "moves": ["move bucket"],
+    "recovery": ["recovery", "corruption", "quorum loss"],
+    "security": ["security", "erase", "TLS", "certificate"],
+    "sizing": ["sizing", "memory", "disk full", "load test"],
     "triggers": ["trigger"],
-    "troubleshooting": ["troubleshooting"],
     "upgrade": ["upgrade", "downgrade"],
 }
 
@@ -77,7 +69,7 @@ def test_no_link_is_broken(book, page):
     # Only a web server uses 404.html, whose links begin at the server's root.
     files = set(book.rglob("*.html")) - {book / "404.html"}
     pages = {file: page.evaluate(PARSE, [file.read_text(), file.as_uri()]) for file in files}
-    assert len(pages) > 60
+    assert len(pages) > 40
 
     def is_broken(url):
         target = Path(unquote(url.path))
