@@ -14,7 +14,7 @@ scrape_configs:
     static_configs:
       # Every node at its port for clients, not a proxy in front of them.
       - targets: ["10.0.0.1:7400", "10.0.0.2:7400", "10.0.0.3:7400"]
-    # If the nodes have certificates (docs/guides/tls.md):
+    # If the nodes have certificates (docs/guides/security.md):
     # scheme: https
     # tls_config:
     #   ca_file: /etc/prometheus/kvdb-ca.pem

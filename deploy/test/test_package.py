@@ -130,7 +130,7 @@ def test_installed_started_removed_and_purged(debian: Debian) -> None:
 
 
 def test_the_tarball_brings_the_service_too(debian: Debian) -> None:
-    """As in docs/guides/install.md: unpacked below /usr/local, with the reference configuration."""
+    """As in docs/guides/deploy.md: unpacked below /usr/local, with the reference configuration."""
     [tarball] = PACKAGES.glob("*.tar.xz")
     run("tar", "-xf", tarball, "--strip-components", "1", "-C", debian.root / "usr/local")
     debian.run("systemd-sysusers", "/usr/local/lib/sysusers.d/kvdb.conf")

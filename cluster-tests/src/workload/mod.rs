@@ -3,7 +3,7 @@
 //! A workload has a bucket of its name, some scripts in it, and clients that each draw one call after the
 //! other from a seed: a `Generator`. The calls are real HTTP/1.1 requests to any node; redirects are
 //! followed, and nothing is ever sent twice. [`Clients`] runs all clients of all workloads at once. Once the
-//! cluster has healed, [`resolve`] and [`dump`] read the final state. docs/internals/fault-campaigns.md has a
+//! cluster has healed, [`resolve`] and [`dump`] read the final state. docs/internals/testing.md has a
 //! table of the workloads.
 //!
 //! Invariants:

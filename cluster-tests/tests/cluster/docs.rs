@@ -16,13 +16,13 @@ const GUIDE_EXPORT: &str = "export KVDB_URL=localhost:7411 KVDB_KEY=S KVDB_ADMIN
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transcripts_are_true_solo() {
     let pages: Vec<_> = ["README.md", "docs"].into_iter().flat_map(pages_with_commands).collect();
-    assert!(pages.len() > 25, "only {} pages have commands", pages.len());
+    assert!(pages.len() > 15, "only {} pages have commands", pages.len());
     run_pages(Scenario::begin("docs"), &pages, None).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transcripts_are_true_after_another_guide_solo() {
-    let guide = fs::read_to_string(Scenario::checkout().join("docs/guides/restore.md")).unwrap();
+    let guide = fs::read_to_string(Scenario::checkout().join("docs/guides/backup.md")).unwrap();
     assert!(guide.contains(GUIDE_EXPORT), "the guide exports other variables");
     // Only `kvdb` reads the variables. The test above covers the pages that set the same key.
     let mut pages = pages_with_commands("docs");

@@ -1,4 +1,4 @@
-"""The part of a ticket service that talks to KVdb. See docs/guides/service.md."""
+"""The part of a ticket service that talks to KVdb. See docs/getting-started.md."""
 
 import kvdb
 

@@ -8,7 +8,7 @@ import pytest
 from runners import CHECKOUT
 from servers import code_blocks
 
-MANUAL = "docs/guides/connect.md"
+MANUAL = "docs/reference/clients.md"
 EXAMPLES = [
     (MANUAL, "python"),
     (MANUAL, "js"),

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import httpx
 
-GUIDE = Path(__file__).resolve().parents[4] / "docs/guides/proxy.md"
+GUIDE = Path(__file__).resolve().parents[4] / "docs/guides/deploy.md"
 PROXIES = ["nginx", "caddy", "haproxy"]
 HOST = "127.0.0.1"
 # Stands for the guide's shop.example.com.

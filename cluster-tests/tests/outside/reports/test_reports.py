@@ -1,4 +1,4 @@
-"""The commands of docs/guides/reports.md, as they are printed. SQLite has the same rows in ordinary tables."""
+"""The commands of docs/guides/data.md, as they are printed. SQLite has the same rows in ordinary tables."""
 
 import csv
 import json

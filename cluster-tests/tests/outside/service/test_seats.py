@@ -1,4 +1,4 @@
-"""The example of docs/guides/service.md."""
+"""The example of docs/getting-started.md."""
 
 import random
 import shutil

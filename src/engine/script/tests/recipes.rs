@@ -32,7 +32,7 @@ fn source(name: &str) -> String {
         std::fs::read_to_string(format!("{}/../../{path}", env!("CARGO_MANIFEST_DIR")))
     };
     read(&format!("deploy/examples/{name}.lua")).unwrap_or_else(|_| {
-        let pages = read("README.md").unwrap() + &read("docs/guides/script-recipes.md").unwrap();
+        let pages = read("README.md").unwrap() + &read("docs/guides/scripts.md").unwrap();
         let (_, rest) = pages.split_once(&format!(">{name}.lua <<'END'\n")).unwrap();
         rest.split_once("\nEND\n").unwrap().0.to_owned()
     })

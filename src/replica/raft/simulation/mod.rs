@@ -1,4 +1,4 @@
-//! Deterministic simulation of three or five replicas. docs/internals/simulation.md says what it covers.
+//! Deterministic simulation of three or five replicas. docs/internals/testing.md says what it covers.
 //!
 //! Each node has a runtime with a paused clock, and one thread advances them in turn. That thread also delivers the messages and
 //! runs the logs' writers. Each seed gets a process, because tokio mixes a global counter into its random choices.
