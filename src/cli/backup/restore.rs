@@ -322,7 +322,7 @@ fn lines_of(data: PathBuf, bucket: BucketName, time: u64) -> (Lines, JoinHandle<
             let _ = sent.blocking_send(Err(error.into()));
         }
     });
-    (lines, reader)
+    (Lines::new(lines), reader)
 }
 
 #[cfg(test)]

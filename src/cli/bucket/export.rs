@@ -1,17 +1,21 @@
 //! The lines of an export: reads them from a bucket, and writes them into one.
 
 use std::collections::BTreeMap;
+use std::fmt::Write;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use kvdb_backup::{Digest, EXPORT_FORMAT, Line, PolicyLine, default_rules};
 use kvdb_core::api::EXPORTED_SOURCE;
 use kvdb_core::api::time::moment;
 use kvdb_core::kv::index::Rules;
+use kvdb_core::kv::json;
 use kvdb_core::kv::limits::TTL_SECONDS_MAX;
 use kvdb_core::kv::migration::{MigrationState, Start};
 use kvdb_core::text::without_bom;
-use serde::Serialize;
+
 use tokio::sync::mpsc;
 
 use super::imported_app::ImportedApp;
@@ -25,7 +29,26 @@ use crate::cli::terminal::io::{StatusLine, note, print};
 type Result<T> = std::result::Result<T, CliError>;
 
 /// Lines of an export, as they are read.
-pub(crate) type Lines = mpsc::Receiver<Result<Bytes>>;
+pub(crate) struct Lines {
+    channel: mpsc::Receiver<Result<Bytes>>,
+    /// In reverse order.
+    taken: Vec<Result<Bytes>>,
+}
+
+impl Lines {
+    pub(crate) fn new(channel: mpsc::Receiver<Result<Bytes>>) -> Self {
+        Lines { channel, taken: Vec::new() }
+    }
+
+    /// Empties the channel at once: taking each line from a full one would wake its sender each time.
+    pub(super) async fn recv(&mut self) -> Option<Result<Bytes>> {
+        if self.taken.is_empty() {
+            self.channel.recv_many(&mut self.taken, GROUP_KEYS).await;
+            self.taken.reverse();
+        }
+        self.taken.pop()
+    }
+}
 
 /// Keys that are written together, and their bytes.
 const GROUP_KEYS: usize = 1000;
@@ -70,34 +93,57 @@ pub(crate) async fn export(client: &Client, bucket: &str, is_quarantined: bool) 
     }
 }
 
-/// A key to set, as a line of a request.
-#[derive(Serialize)]
-struct Set<'l> {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    set: Option<&'l str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    set_base64: Option<&'l str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<&'l str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value_base64: Option<&'l str>,
-    #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
-    content_type: Option<&'l str>,
-    /// In milliseconds since 1970; 0: never.
-    expires_at: u64,
+/// The transaction that sets the next keys.
+#[derive(Default)]
+struct Group {
+    /// The body without its end.
+    body: String,
+    keys: usize,
 }
 
-impl<'l> Set<'l> {
-    fn of(line: &'l Line, latest: u64) -> Self {
-        Set {
-            set: line.key.as_deref(),
-            set_base64: line.key_base64.as_deref(),
-            value: line.value.as_deref(),
-            value_base64: line.value_base64.as_deref(),
-            content_type: line.content_type.as_deref(),
-            // An export may have later times than a node accepts.
-            expires_at: line.expires_at.unwrap_or_default().min(latest),
+impl Group {
+    /// Adds the key of a line. Base64 is faster to write and to parse than a string with escapes.
+    fn add(&mut self, line: &Line, latest: u64) {
+        self.body.push_str(if self.keys == 0 { r#"{"txn":[{"# } else { ",{" });
+        self.keys += 1;
+        for (name, text) in [("set_base64", &line.key), ("value_base64", &line.value)] {
+            if let Some(text) = text {
+                self.body.extend(["\"", name, "\":\""]);
+                BASE64_STANDARD.encode_string(text, &mut self.body);
+                self.body.push_str("\",");
+            }
         }
+        for (name, text) in [
+            ("set_base64", &line.key_base64),
+            ("value_base64", &line.value_base64),
+            ("type", &line.content_type),
+        ] {
+            if let Some(text) = text {
+                _ = write!(self.body, "\"{name}\":{},", serde_json::Value::from(text.as_str()));
+            }
+        }
+        // An export may have later times than a node accepts. 0 means never.
+        _ = write!(
+            self.body,
+            "\"expires_at\":{}}}",
+            line.expires_at.unwrap_or_default().min(latest)
+        );
+    }
+
+    fn is_full(&self) -> bool {
+        self.keys >= GROUP_KEYS || self.body.len() >= GROUP_BYTES
+    }
+
+    /// It may be applied twice: nobody else uses the bucket yet.
+    async fn send(&mut self, client: &Client, bucket: &str) -> Result<()> {
+        if self.keys == 0 {
+            return Ok(());
+        }
+        let operations = Bytes::from([&self.body, "]}"].concat());
+        retry(async || client.bulk_transaction(bucket, operations.clone()).await).await?;
+        self.body.clear();
+        self.keys = 0;
+        Ok(())
     }
 }
 
@@ -139,7 +185,7 @@ pub(crate) async fn fill(
     lines: &mut Lines,
 ) -> Result<(PolicyLine, u64)> {
     let (mut digest, mut policy, mut count) = (Digest::default(), PolicyLine::default(), 0);
-    let (mut group, mut size, progress) = (Vec::new(), 0, StatusLine::alone());
+    let (mut group, progress) = (Group::default(), StatusLine::alone());
     let (mut number, mut expired, mut uploads) = (1, 0, BTreeMap::new());
     let latest = (UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() + TTL_SECONDS_MAX) * 1000;
     let mut app: Option<ImportedApp<'_>> = None;
@@ -150,13 +196,12 @@ pub(crate) async fn fill(
         let text = line?;
         number += 1;
         let wrong = |why: String| CliError::Other(format!("line {number} of the export: {why}"));
-        let mut parsed: Line =
-            serde_json::from_slice(&text).map_err(|error| wrong(error.to_string()))?;
+        let mut parsed: Line = json::parse(&text).map_err(|error| wrong(error.to_string()))?;
         if let Some(end) = parsed.end {
             if end != digest.end() {
                 return Err(wrong("lines before it are missing or have changed".to_owned()));
             }
-            send(client, bucket, &mut group).await?;
+            group.send(client, bucket).await?;
             if lines.recv().await.is_some() {
                 let why = "more follows behind its end: import one export at a time";
                 return Err(wrong(why.to_owned()));
@@ -180,7 +225,7 @@ pub(crate) async fn fill(
             progress.show("creating jobs");
             app.add_job(*job).await?;
         } else if parsed.indexes.is_some() || parsed.migration.is_some() {
-            send(client, bucket, &mut group).await?;
+            group.send(client, bucket).await?;
             room.during(add_indexes(client, bucket, parsed, rules)).await?;
         } else if let (Some(name), Some(_)) = (&parsed.script, &parsed.source) {
             // It is callable until the app is pushed, so it must not run as the owner.
@@ -190,14 +235,11 @@ pub(crate) async fn fill(
         } else if parsed.expires_at.is_some_and(|at| moment(at) <= SystemTime::now()) {
             expired += 1;
         } else {
-            let text = serde_json::to_vec(&Set::of(&parsed, latest))
-                .map_err(|error| wrong(error.to_string()))?;
-            size += text.len();
-            group.push(text);
+            group.add(&parsed, latest);
             count += 1;
-            if group.len() >= GROUP_KEYS || size >= GROUP_BYTES {
-                send(client, bucket, &mut group).await?;
-                size = 0;
+            if group.is_full() {
+                group.send(client, bucket).await?;
+
                 progress.show(&format!("{count} keys"));
             }
         }
@@ -250,16 +292,5 @@ async fn add_script(
             .parse()
             .map_err(|_| CliError::Other(format!("the upload of {name} returned no version")))?,
     );
-    Ok(())
-}
-
-/// Sets keys in one transaction. It may happen twice: nobody else uses the bucket yet.
-async fn send(client: &Client, bucket: &str, group: &mut Vec<Vec<u8>>) -> Result<()> {
-    if group.is_empty() {
-        return Ok(());
-    }
-    let operations: Bytes = [b"{\"txn\":[", &group.join(&b","[..])[..], b"]}"].concat().into();
-    retry(async || client.bulk_transaction(bucket, operations.clone()).await).await?;
-    group.clear();
     Ok(())
 }

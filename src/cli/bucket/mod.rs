@@ -269,7 +269,10 @@ impl Bucket {
                     policy.open_reads =
                         policy.open_reads.or(policy.read_key.is_none().then_some(true));
                 }
-                Import::prepare(client, &bucket, policy, false).await?.run(lines).await
+                Import::prepare(client, &bucket, policy, false)
+                    .await?
+                    .run(export::Lines::new(lines))
+                    .await
             }
             Bucket::History { bucket, prefix, last } => {
                 history::print(client, &bucket, prefix.as_bytes(), last).await
