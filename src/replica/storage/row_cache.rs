@@ -200,7 +200,8 @@ impl RowCache {
             let hash = self.hash(key);
             let mut shard = self.shard(hash);
             *shard.written(hash) = commit;
-            if !(is_eager && keyspace::is_in_table(key, Table::Key) || shard.contains(hash)) {
+            let is_wanted = is_eager && value.is_some() && keyspace::is_in_table(key, Table::Key);
+            if !(is_wanted || shard.contains(hash)) {
                 continue;
             }
             if is_kept(key, value) {

@@ -146,8 +146,11 @@ impl<'v> Visitor<'v> for JsonVisitor {
     }
 
     fn visit_map<A: MapAccess<'v>>(self, mut members: A) -> Result<Json<'v>, A::Error> {
-        std::iter::from_fn(|| members.next_entry().transpose())
-            .collect::<Result<_, _>>()
-            .map(Json::Object)
+        // Most records then need one allocation.
+        let mut all = Vec::with_capacity(8);
+        while let Some(member) = members.next_entry()? {
+            all.push(member);
+        }
+        Ok(Json::Object(all))
     }
 }

@@ -63,30 +63,30 @@ impl Iterator for Merge<'_> {
     type Item = Result<(Bytes, Option<Bytes>)>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let mut next: Option<Bytes> = None;
-        for layer in &mut self.layers {
+        let mut nearest: Option<(usize, &Bytes)> = None;
+        for (position, layer) in self.layers.iter_mut().enumerate() {
             match layer.peek() {
                 Some(Err(error)) => return Some(Err(error.clone())),
                 Some(Ok((name, _))) => {
-                    let nearer = next
-                        .as_ref()
-                        .is_none_or(|best| if self.reverse { name > best } else { name < best });
-                    if nearer {
-                        next = Some(name.clone());
+                    let is_nearer =
+                        nearest.is_none_or(
+                            |(_, best)| if self.reverse { name > best } else { name < best },
+                        );
+                    if is_nearer {
+                        nearest = Some((position, name));
                     }
                 }
                 None => {}
             }
         }
-        let next = next?;
-        let mut winner = None;
-        for layer in &mut self.layers {
-            let has_it = matches!(layer.peek(), Some(Ok((name, _))) if *name == next);
-            if has_it {
-                // `next` runs even if there is a winner, and so steps over the hidden row of a later layer.
-                winner = winner.or(layer.next());
+        let position = nearest?.0;
+        let (first, later) = self.layers.get_mut(position..)?.split_first_mut()?;
+        let winner = first.next()?;
+        if let Ok((name, _)) = &winner {
+            for layer in later {
+                layer.next_if(|row| row.as_ref().is_ok_and(|(hidden, _)| hidden == name));
             }
         }
-        winner
+        Some(winner)
     }
 }
