@@ -31,7 +31,7 @@ check "$all" '\.sh$|^\.ci/run$' shellcheck
 check "$all" '\.py$' ruff check --quiet --no-cache --config "$settings/ruff.toml"
 check "$sources" '\.py$' mypy --strict --cache-dir "$tools/mypy-cache"
 check "$all" '\.[cm]?[jt]s$' eslint --max-warnings 0 --config "$tools/eslint.config.mjs"
-check "$sources" '\.[cm]?[jt]s$' tsc --noEmit --strict --allowJs --checkJs --skipLibCheck --target es2022 \
-    --module nodenext --typeRoots "$tools/node_modules/@types"
+check "$sources" '\.[cm]?[jt]s$' tsc --noEmit --strict --allowJs --checkJs --skipLibCheck --target esnext \
+    --module nodenext --typeRoots "$tools/node_modules/@types" --types node
 check "$all" '^\.github/workflows/.*\.yml$' actionlint
 exit $code

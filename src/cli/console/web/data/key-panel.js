@@ -231,7 +231,7 @@ export class KeyPanel {
       this.#rebase({ value, type, version, size: value.length, expiresAt: expiresAt ?? 0 });
     } catch (error) {
       if (details(error).code !== "conflict") throw error;
-      if (isNew) throw new Error("This key exists already. Choose another name, or open it to edit it.");
+      if (isNew) throw new Error("This key exists already. Choose another name, or open it to edit it.", { cause: error });
       return await this.#reportRejection();
     } finally {
       this.#name.readOnly = false;
