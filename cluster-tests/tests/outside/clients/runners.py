@@ -98,7 +98,7 @@ class Runner:
 @contextmanager
 def start_runner(name, installation, page):
     command = {
-        "node": ("node", "--experimental-websocket", "node.mjs"),
+        "node": ("node", "node.mjs"),
         "chromium": (sys.executable, "chromium.py", tool("chromium"), page),
     }.get(name, (sys.executable, "python.py", name))
     with installation.start(*command, stdin=subprocess.PIPE) as process:

@@ -25,7 +25,7 @@ def run(clusters, installation):
             start = f"import kvdb; client = kvdb.Client('{leader.url}', key='{KEY}')"
             start += f"; async_bucket = kvdb.AsyncClient('{leader.url}', key='{KEY}').bucket('{name}')"
         else:
-            command = ("node", "--experimental-websocket", "--input-type=module", "--eval")
+            command = ("node", "--input-type=module", "--eval")
             start = f"import {{Client}} from 'kvdb'; const client = new Client({{urls: '{leader.url}', key: '{KEY}'}})"
         bucket = f"{'' if language == 'python' else 'const '}bucket = client.bucket('{name}')"
         return installation.run(*command, f"{start}; {bucket};\n{dedent(source)}").splitlines()

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 from faults import faulty
+from servers import HOST
 
 CHECKS = re.findall(r'^  async "(.*)"\(\)', (Path(__file__).parent / "drivers/transport.mjs").read_text(), re.MULTILINE)
 DONE = {"status": 200, "headers": {"x-kvdb-applied": "yes", "x-kvdb-revision": "1"}, "body": "1"}
@@ -43,6 +44,17 @@ MOCKS = {
         agent.get(origin).intercept(request).reply(200, "7", { headers: { ...headers, "x-list": ["a", "b"] } });
         setGlobalDispatcher(agent);
     """,
+    "interceptor": """
+        const { getGlobalDispatcher, setGlobalDispatcher } = require("undici");
+        const answer = (_, handler) => {
+          const controller = { abort() {}, pause() {}, resume() {} };
+          handler.onRequestStart(controller, {});
+          handler.onResponseStart(controller, 200, headers, "OK");
+          handler.onResponseData(controller, Buffer.from("7"));
+          handler.onResponseEnd(controller, {});
+        };
+        setGlobalDispatcher(getGlobalDispatcher().compose(() => answer));
+    """,
     "ProxyAgent": """
         const { ProxyAgent, setGlobalDispatcher } = require("undici");
         const proxy = require("node:http").createServer((_, response) => response.writeHead(200, headers).end("7"));
@@ -55,9 +67,9 @@ MOCKS = {
     """,
     "msw": """
         const handler = require("msw").http.patch(`${origin}/b/n`, reply);
-        require("msw/node").setupServer(handler).listen({ onUnhandledRequest: "error" });
+        require("msw/node").setupServer(handler).listen({ onUnhandledFrame: "error" });
     """,
-    "nock": 'require("nock")(origin).patch("/b/n").reply(200, "7", headers);',
+    "nock": 'require("nock").default(origin).patch("/b/n").reply(200, "7", headers);',
 }
 
 
@@ -81,17 +93,15 @@ def test_a_mocked_call_reaches_no_server(tool, moment, installation):
         assert len(received) == (0 if is_early else 1)
 
 
-def test_a_restored_fetch_is_bypassed_again_and_an_old_node_uses_fetch(installation):
-    for prelude, uses_fetch in [("", False), ("delete process.getBuiltinModule;", True)]:
-        with faulty([DONE]) as (url, received):
-            source = f"""
-                {prelude}
-                const bucket = new (await import("kvdb")).Client({{ urls: "{url}" }}).bucket("b");
-                const original = fetch;
-                for (globalThis.fetch of [(...all) => original(...all), original]) await bucket.incr("n");
-            """
-            node(installation, source)
-            assert ["sec-fetch-mode" in request for request in received] == [True, uses_fetch]
+def test_a_restored_fetch_is_bypassed_again(installation):
+    with faulty([DONE]) as (url, received):
+        source = f"""
+            const bucket = new (await import("kvdb")).Client({{ urls: "{url}" }}).bucket("b");
+            const original = fetch;
+            for (globalThis.fetch of [(...all) => original(...all), original]) await bucket.incr("n");
+        """
+        node(installation, source)
+        assert ["sec-fetch-mode" in request for request in received] == [True, False]
 
 
 @pytest.mark.parametrize("options", ["--format=cjs --platform=node", "--format=esm --platform=neutral --minify"])
@@ -114,6 +124,24 @@ def test_the_default_cas_include_those_of_the_environment(certificates, installa
         command = ("node", "--input-type=module", "--eval", source)
         assert installation.run(*command) == "tls no\n"
         assert installation.run(*command, env={"NODE_EXTRA_CA_CERTS": str(certificates.ca)}) == "1\n"
+
+
+def test_a_server_that_offers_http2_gets_http1(certificates, installation):
+    source = f"""
+        import {{ once }} from "node:events";
+        import {{ readFileSync }} from "node:fs";
+        import {{ createSecureServer }} from "node:http2";
+        import {{ Client }} from "kvdb";
+        const [cert, key] = ["{certificates.cert}", "{certificates.key}"].map((path) => readFileSync(path));
+        const server = createSecureServer({{ cert, key, allowHTTP1: true }});
+        server.on("request", ({{ httpVersion }}, response) => response.end(httpVersion));
+        await once(server.listen(0, "{HOST}"), "listening");
+        const client = new Client({{ urls: `https://{HOST}:${{server.address().port}}` }});
+        console.log((await client.request({{ path: "/" }})).text());
+        process.exit();
+    """
+    command = ("node", "--input-type=module", "--eval", source)
+    assert installation.run(*command, env={"NODE_EXTRA_CA_CERTS": str(certificates.ca)}) == "1.1\n"
 
 
 def test_a_status_of_407_is_a_result(installation):

@@ -1,6 +1,7 @@
 """The installed packages have types, and the examples of the manual print what their comments say."""
 
 import json
+import os
 import re
 import sys
 
@@ -34,7 +35,9 @@ def test_the_javascript_types_need_only_what_node_declares(installation):
 
 def test_typescript_finds_the_package_without_its_exports(installation):
     (installation.directory / "legacy.ts").write_text('export { Client } from "kvdb";')
-    assert installation.run(*TSC, "--module", "commonjs", "--moduleResolution", "node10", "legacy.ts") == ""
+    # TypeScript 7 lacks this resolution, but projects on TypeScript 5 use it.
+    tsc = (f"{os.environ['KVDB_TOOLS']}/outside/node_modules/typescript/bin/tsc", *TSC[1:])
+    assert installation.run(*tsc, "--module", "commonjs", "--moduleResolution", "node10", "legacy.ts") == ""
 
 
 def test_the_python_package_has_types(installation):

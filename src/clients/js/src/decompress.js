@@ -1,8 +1,8 @@
-// Undoes a response's `Content-Encoding` in Node, as `fetch` does. Its `DecompressionStream` lacks Brotli before 22.20.
+// Undoes a response's `Content-Encoding` in Node, as `fetch` does. Its `DecompressionStream` lacks Zstandard.
 
 /** @typedef {import("./encoding.js").Json} Module */
 
-/** The function of `node:zlib` for each coding. Not every version of Node has the last one. */
+/** The function of `node:zlib` for each coding. */
 const DECODERS = new Map([
   ["gzip", "createGunzip"],
   ["x-gzip", "createGunzip"],
@@ -14,16 +14,12 @@ const DECODERS = new Map([
 const CODINGS_MAX = 5;
 
 /**
- * Unlike an import, this is invisible to bundlers. It needs Node 20.16.
+ * Unlike an import, this is invisible to bundlers.
  * @param {string} name
  * @returns {Module}
  */
 function builtin(name) {
-  return Reflect.get(globalThis, "process")?.getBuiltinModule?.(name);
-}
-
-export function canDecompress() {
-  return Boolean(builtin("node:zlib"));
+  return Reflect.get(globalThis, "process").getBuiltinModule(name);
 }
 
 /**

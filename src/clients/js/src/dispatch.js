@@ -1,15 +1,15 @@
 // Node's transport. Its `fetch` spends most of its time on web streams and signals, and leaves HTTP to undici's global
 // dispatcher. Calling that directly keeps the connections, TLS settings, proxies, mocks and tracing of `fetch`.
 // Browsers load this file too, so it imports nothing from Node.
-import { canDecompress, decompress } from "./decompress.js";
+import { decompress } from "./decompress.js";
 
 /** @typedef {import("./exchange.js").Transfer} Transfer */
 /** @typedef {import("./exchange.js").Head} Head */
 /** @typedef {{dispatch(options: object, handler: object): unknown}} Dispatcher */
-/** @typedef {{toString(encoding: string): string}} Field A `Buffer` or a string. */
+/** @typedef {{abort(reason: Error): void, pause(): void, resume(): void}} Controller */
 
 /** Where all copies of undici share their global dispatcher. The number is the version of the handler's methods. */
-const GLOBAL_DISPATCHER = Symbol.for("undici.globalDispatcher.1");
+const GLOBAL_DISPATCHER = Symbol.for("undici.globalDispatcher.2");
 /** Unread bytes at which the connection stops reading. */
 const UNREAD_MAX = 64 << 10;
 
@@ -22,7 +22,7 @@ export function globalDispatcher() {
   if (fetch !== lastFetch) {
     lastFetch = fetch;
     // A mock may be older than this module, so only the source tells. That of a wrapper or a `Proxy` differs.
-    isNodesFetch = canDecompress() && Function.prototype.toString.call(fetch).includes("internal/deps/undici/undici");
+    isNodesFetch = Function.prototype.toString.call(fetch).includes("internal/deps/undici/undici");
     // Node creates the dispatcher when it first needs undici.
     if (isNodesFetch) new Headers();
   }
@@ -46,10 +46,8 @@ export class DispatchTransfer {
   #error;
   /** @type {AsyncIterator<Uint8Array, void> | undefined} */
   #decompressed;
-  /** @type {((error: Error) => void) | undefined} */
-  #cancel;
-  /** @type {(() => void) | undefined} */
-  #resume;
+  /** @type {Controller | undefined} */
+  #controller;
   /** @type {((value?: undefined) => void) | undefined} */
   #wake;
 
@@ -67,7 +65,8 @@ export class DispatchTransfer {
     /** @type {Record<string, string>} */
     const headers = { "user-agent": "node", "accept-encoding": given.has("range") ? "identity" : "gzip, deflate" };
     for (const [name, value] of given) if (name !== "host") headers[name] = value;
-    this.#dispatcher.dispatch({ origin, path, method, headers, body, maxRedirections: 0 }, this);
+    // In HTTP/2, a timeout would end only its stream, and the next attempt would use the same dead connection.
+    this.#dispatcher.dispatch({ origin, path, method, headers, body, maxRedirections: 0, allowH2: false }, this);
     while (!this.#head) await this.#activity();
     const codings = this.#head.headers.get("content-encoding");
     if (codings) this.#decompressed = decompress(() => this.#readRaw(), codings);
@@ -81,56 +80,61 @@ export class DispatchTransfer {
   abort() {
     const error = new Error("aborted");
     [this.#unread, this.#error] = [[], error];
-    if (!this.#isComplete) this.#cancel?.(error);
+    if (!this.#isComplete) this.#controller?.abort(error);
     this.#isComplete = false;
     this.#wake?.();
     this.#decompressed?.return?.().catch(() => {});
   }
 
-  /** @param {(error: Error) => void} cancel */
-  onConnect(cancel) {
+  /** @param {Controller} controller */
+  onRequestStart(controller) {
     // A request that was aborted while it waited for its connection must not be sent.
-    if (this.#error) cancel(this.#error);
-    else this.#cancel = cancel;
+    if (this.#error) controller.abort(this.#error);
+    else this.#controller = controller;
   }
 
   /**
+   * @param {Controller} _controller
    * @param {number} status
-   * @param {(Field | Field[])[]} fields Names and values in turn.
-   * @param {() => void} resume
+   * @param {Record<string, string | string[]>} fields
    */
-  onHeaders(status, fields, resume) {
-    if (status < 200) return true;
+  onResponseStart(_controller, status, fields) {
+    if (status < 200) return;
     const headers = new Headers();
-    for (let at = 0; at < fields.length; at += 2) {
-      const [name, values] = [fields[at].toString("latin1"), fields[at + 1]];
-      for (const value of Array.isArray(values) ? values : [values]) headers.append(name, value.toString("latin1"));
+    for (const [name, values] of Object.entries(fields)) {
+      for (const value of Array.isArray(values) ? values : [values]) headers.append(name, value);
     }
     this.#head = { status, headers };
-    this.#resume = resume;
     this.#wake?.();
-    return true;
   }
 
-  /** @param {Uint8Array} chunk */
-  onData(chunk) {
-    if (this.#error || chunk.length === 0) return true;
+  /**
+   * @param {Controller} controller
+   * @param {Uint8Array} chunk
+   */
+  onResponseData(controller, chunk) {
+    if (this.#error || chunk.length === 0) return;
     this.#unread.push(chunk);
     this.#unreadBytes += chunk.length;
-    this.#isPaused = this.#unreadBytes >= UNREAD_MAX;
+    if (this.#unreadBytes >= UNREAD_MAX) {
+      this.#isPaused = true;
+      controller.pause();
+    }
     this.#wake?.();
-    return !this.#isPaused;
   }
 
-  onComplete() {
+  onResponseEnd() {
     this.#isComplete = !this.#error;
     this.#wake?.();
   }
 
-  /** @param {unknown} cause */
-  onError(cause) {
+  /**
+   * @param {Controller | undefined} _controller
+   * @param {unknown} cause
+   */
+  onResponseError(_controller, cause) {
     this.#error ??= new Error("the request failed", { cause });
-    this.#cancel = undefined;
+    this.#controller = undefined;
     this.#wake?.();
   }
 
@@ -140,7 +144,7 @@ export class DispatchTransfer {
     this.#unreadBytes -= chunk?.length ?? 0;
     if (this.#isPaused && this.#unreadBytes === 0 && !this.#error) {
       this.#isPaused = false;
-      this.#resume?.();
+      this.#controller?.resume();
     }
     return chunk;
   }

@@ -18,7 +18,7 @@ export function toBytes(value) {
   if (!["string", "number", "bigint"].includes(typeof value)) {
     throw new KvdbError("invalid", "expected a string, Uint8Array, number or bigint: use JSON.stringify for objects");
   }
-  if (/\p{Surrogate}/u.test(String(value))) {
+  if (!String(value).isWellFormed()) {
     throw new KvdbError("invalid", "a string has a lone surrogate, which UTF-8 cannot encode: pass a Uint8Array");
   }
   return encoder.encode(String(value));
@@ -128,7 +128,7 @@ export function mergeHeaders(...layers) {
  */
 export function encodeField(name, value) {
   const bytes = toBytes(value);
-  return value instanceof Uint8Array ? { [`${name}_base64`]: btoa(toLatin1(bytes)) } : { [name]: String(value) };
+  return value instanceof Uint8Array ? { [`${name}_base64`]: bytes.toBase64() } : { [name]: String(value) };
 }
 
 /**
@@ -138,9 +138,7 @@ export function encodeField(name, value) {
  */
 export function decodeField(fields, name) {
   const base64 = fields[`${name}_base64`];
-  if (base64 === undefined) return fields[name] ?? undefined;
-  const text = atob(base64);
-  return new Uint8Array(text.length).map((_, at) => text.charCodeAt(at));
+  return base64 === undefined ? (fields[name] ?? undefined) : Uint8Array.fromBase64(base64);
 }
 
 /**
@@ -159,13 +157,9 @@ export function parseNumber(text) {
  * @returns {Json}
  */
 export function parseJson(text) {
-  const plain = JSON.parse(text);
-  if (!/\d{16}/.test(text)) return plain;
-  const mark = randomId();
-  const marked = text.replace(STRING_OR_NUMBER, (token) => (/^-?\d{16,}$/.test(token) ? `"${mark}${token}"` : token));
-  return JSON.parse(marked, (_, value) =>
-    typeof value === "string" && value.startsWith(mark) ? parseNumber(value.slice(mark.length)) : value,
-  );
+  // A reviver is slow.
+  if (!/\d{16}/.test(text)) return JSON.parse(text);
+  return JSON.parse(text, (_, value, { source = "" } = {}) => (typeof value === "number" ? parseNumber(source) : value));
 }
 
 /**
@@ -195,5 +189,5 @@ function hasNumber(value) {
 
 /** Not `randomUUID`, which pages served without TLS lack. */
 export function randomId() {
-  return Array.from(crypto.getRandomValues(new Uint32Array(4)), (n) => n.toString(16).padStart(8, "0")).join("");
+  return crypto.getRandomValues(new Uint8Array(16)).toHex();
 }

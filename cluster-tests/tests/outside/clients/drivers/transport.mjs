@@ -67,6 +67,7 @@ const CHECKS = {
       ["deflate", zlib.deflateSync(TEXT)],
       ["deflate", zlib.deflateRawSync(TEXT)],
       ["br", zlib.brotliCompressSync(TEXT)],
+      ["zstd", zlib.zstdCompressSync(TEXT)],
       ["gzip, br", zlib.brotliCompressSync(gzipped)],
       ["identity", TEXT],
       ["unknown", TEXT],
