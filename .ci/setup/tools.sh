@@ -4,6 +4,7 @@
 # usage: .ci/setup/tools.sh crate NAME VERSION   a program written in Rust, unless the PATH has this version or a later one
 #        .ci/setup/tools.sh conda NAME VERSION [PROGRAM]   the same for any other package, with PROGRAM as NAME; needs micromamba
 #        .ci/setup/tools.sh unstable NAME VERSION PACKAGE  the same for a program of Debian unstable; needs a Debian mirror in apt
+#        .ci/setup/tools.sh node VERSION         the same for Node with npm; needs micromamba
 #        .ci/setup/tools.sh pinned NAME VERSION  exactly this version, under its name and not on the PATH; needs micromamba
 #        .ci/setup/tools.sh packages DIRECTORY   the requirements.txt and package.json of a directory, under its name
 set -euo pipefail
@@ -28,6 +29,16 @@ install_conda() {
     say "installing $name from conda-forge"
     micromamba create --quiet --yes --prefix "$tools/$name" --channel conda-forge "$name>=$version" \
         && ln -sf "../$name/bin/$program" "$tools/bin/$name"
+}
+
+install_node() {
+    local version=$1
+    has_version node "$version" && command -v npm >/dev/null && return
+    command -v micromamba >/dev/null || return 1
+    mkdir -p "$tools/bin"
+    say "installing Node $version from conda-forge"
+    micromamba create --quiet --yes --prefix "$tools/nodejs" --channel conda-forge "nodejs=$version" \
+        && ln -sf ../nodejs/bin/{node,npm} "$tools/bin/"
 }
 
 # apt works in a temporary directory and without its update hooks, so the system never sees the packages of unstable.
@@ -94,7 +105,8 @@ case "${1:-}" in
     crate) install_crate "$2" "$3" ;;
     conda) install_conda "$2" "$3" "${4:-}" ;;
     unstable) install_unstable "$2" "$3" "$4" ;;
+    node) install_node "$2" ;;
     pinned) install_pinned "$2" "$3" ;;
     packages) install_packages "$2" ;;
-    *) sed -n '2,8s/^# \?//p' .ci/setup/tools.sh >&2; exit 2 ;;
+    *) sed -n '2,9s/^# \?//p' .ci/setup/tools.sh >&2; exit 2 ;;
 esac

@@ -100,7 +100,7 @@ def start_drivers(stack: ExitStack, folder: Path, options: argparse.Namespace) -
         return Driver(runtime, client, server, works, process)
 
     released = extract_release(folder)
-    python, node = [sys.executable, "-B", str(HERE / "driver.py")], [program("nodejs"), str(HERE / "driver.mjs")]
+    python, node = [sys.executable, "-B", str(HERE / "driver.py")], [program("node"), str(HERE / "driver.mjs")]
     kvdb = Kvdb(stack, folder / "kvdb", options.binary)
     valkey, postgres = Valkey(stack, folder / "valkey"), Postgres(stack, folder / "postgres")
     common = set(WORKS) - {"watch_timeout"}

@@ -30,7 +30,7 @@ impl NodeSqlite {
         args.insert(1, port.to_string());
         let process = Process::start(&require_program("nodejs")?, args, dir.join("log"))?;
         let address = format!("127.0.0.1:{port}");
-        wait_for("Node 24 or later", READY, || {
+        wait_for("Node 26 or later", READY, || {
             let explain = |error| format!("{error}; {}", process.last_log_line());
             TcpStream::connect(&address).map(drop).map_err(explain)
         })?;
