@@ -5,14 +5,15 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 target=aarch64-apple-darwin
-conda=${KVDB_TOOLS:?run this through make}/rust-macos
+version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+conda=${KVDB_TOOLS:?run this through make}/rust-macos-$version
 
 has_target() { [ -d "$("$1" --print target-libdir --target $target 2>/dev/null)" ]; }
 
 if ! has_target rustc && ! has_target "$conda/bin/rustc" && ! rustup target add $target; then
     # conda-forge's library works only with its own compiler.
-    echo "setup: installing Rust for macOS from conda-forge" >&2
-    micromamba create --quiet --yes --prefix "$conda" --channel conda-forge rust=1.94.0 rust-std-$target=1.94.0
+    echo "setup: installing Rust $version or later for macOS from conda-forge" >&2
+    micromamba create --quiet --yes --prefix "$conda" --channel conda-forge "rust>=$version" "rust-std-$target>=$version"
 fi
 has_target rustc || export RUSTC=$conda/bin/rustc
 [ "${1:-}" != --setup ] || exec cargo fetch --locked --target $target

@@ -15,7 +15,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The tests create network namespaces, mount disk images and keep their data in /dev/shm.
       options: --init --privileged --volume /dev:/dev
     steps:
@@ -24,7 +24,10 @@ jobs:
           # The upgrade tests build the latest release from its commit.
           fetch-depth: 0
       - uses: mamba-org/setup-micromamba@v3
-      - uses: actions/cache@v5
+      - uses: actions/setup-node@v7
+        with:
+          node-version: 26
+      - uses: actions/cache@v6
         with:
           path: ~/.cache/kvdb
           key: kvdb-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.ci/setup/*') }}

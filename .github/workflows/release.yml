@@ -16,11 +16,14 @@ jobs:
     timeout-minutes: 180
     container:
       # The packages need this system's glibc or a later one.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # buildah mounts the image's file system.
       options: --init --privileged
     steps:
       - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
+        with:
+          node-version: 26
       - run: make setup-runner package PACKAGES="$PWD/dist"
       # The other job supplies the clients' packages and SHA256SUMS, which this one must not overwrite.
       - if: runner.arch == 'ARM64'
