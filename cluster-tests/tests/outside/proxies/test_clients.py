@@ -66,10 +66,9 @@ def with_fetch(url, kind, _batch, file):
 
 
 # These bodies have a length, so a follower redirects them, but the client cannot send them twice to any server:
-# httpx does not rewind a file, and Node 20 gives a buffer away when it sends it.
+# httpx does not rewind a file.
 UNREPEATABLE = {
     (with_httpx, "file"): "Too little data for declared Content-Length",
-    (with_fetch, "bytes"): "detached ArrayBuffer",
 }
 
 
