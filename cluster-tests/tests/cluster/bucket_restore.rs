@@ -38,8 +38,9 @@ async fn each_bucket_comes_back_alone_heavy() {
         let copy = format!("{bucket}-copy");
         let restored = restore(bucket, &copy);
         assert!(restored.success, "{}", restored.stderr);
-        let list = |bucket: &str| cluster.ok(&format!("list {bucket} --values")).stdout;
-        assert!(list(&copy) == list(bucket), "{bucket}");
+        let key = restored.stdout.split_once("secret key").unwrap().1.trim();
+        let copied = cluster.ok(&format!("list {copy} --values --key {key}")).stdout;
+        assert!(copied == cluster.ok(&format!("list {bucket} --values")).stdout, "{bucket}");
     }
 
     scenario.phase("a damaged part stops only the buckets that need it");

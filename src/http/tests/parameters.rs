@@ -72,7 +72,7 @@ const NO_EFFECT_HERE: [(&str, &str); 7] = [
 /// Says independently of the table where a known name may be ignored.
 fn is_harmless(endpoint: &str, name: &str) -> bool {
     match endpoint {
-        _ if ["consistency", "min_revision", "format", "values"].contains(&name) => true,
+        _ if ["consistency", "min_revision", "format", "values", "counts"].contains(&name) => true,
         "getKey" | "index" | "live" | "ready" | "metrics" => true,
         "scriptMetrics" => name == "failures",
         _ => false,
@@ -173,7 +173,7 @@ impl Fixture {
             "tryRequest" => (String::new(), r#"{"source":"return"}"#),
             "setSecret" => (String::new(), "w"),
             "createIndex" => (String::new(), r#"{"prefix":"r","fields":["b"]}"#),
-            "startMigration" => (String::new(), r#"{"prefix":""}"#),
+            "startMigration" | "tryMigration" => (String::new(), r#"{"prefix":""}"#),
             "getIndexRecord" if !extra.starts_with("match=") => ("match=%5B1%5D".to_owned(), ""),
             "rankInIndex" if !extra.starts_with("of=") => ("of=ra".to_owned(), ""),
             "renewLock" | "releaseLock" => (self.leases[0].clone(), ""),
