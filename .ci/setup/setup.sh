@@ -242,7 +242,7 @@ need_glibc() {
 }
 
 need_rust() {
-    local needed=1.89 found
+    local needed=1.100 found
     found=$(cargo --version 2>/dev/null | sed -n 's/^cargo \([0-9]*\.[0-9]*\).*/\1/p') || true
     [ "$(printf '%s\n' "$needed" "${found:-0}" | sort -V | head -n 1)" = "$needed" ] && return
     die "Rust $needed or later is needed, found ${found:-none} (Debian's own may be older):" \

@@ -62,3 +62,6 @@ pub mod campaign;
 pub mod operations;
 pub mod report;
 pub mod scale;
+
+// The manifest names these only for their features.
+use {nom as _, regex_automata as _, regex_syntax as _, scopeguard as _};

@@ -21,6 +21,7 @@ pub fn config(ca: Option<&Path>) -> ClientConfig {
             roots.add(certificate.expect("a certificate")).expect("a CA");
         }
     }
+    #[expect(deprecated, reason = "the post-quantum provider may need CMake to build")]
     let provider = rustls::crypto::ring::default_provider();
     ClientConfig::builder_with_provider(provider.into())
         .with_safe_default_protocol_versions()

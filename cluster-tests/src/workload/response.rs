@@ -116,7 +116,7 @@ fn response(action: &Action, reply: &Reply) -> Option<Response> {
             Some(Response::Denied)
         }
         (409, Action::Txn { .. }) if code(reply).as_deref() == Some("conflict") => {
-            Some(Response::Denied).filter(|_| denied || !action.writes())
+            (denied || !action.writes()).then_some(Response::Denied)
         }
         (
             409,

@@ -55,7 +55,7 @@ pub struct Grant {
     /// The permissions cover only keys with this prefix.
     pub prefix: Bytes,
     /// Permissions in the order of [`Permission::ALL`], without duplicates.
-    pub permissions: SmallVec<[Permission; 4]>,
+    pub permissions: SmallVec<Permission, 4>,
     /// The scripts that the caller may run.
     pub execute: Execute,
     /// The parts of the owner's work that a named token may do.

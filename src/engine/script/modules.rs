@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kvdb_core::kv::{Script, ScriptName};
 use mlua::{Table, Value};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::messages::Source;
 
@@ -54,9 +54,9 @@ fn is_among(name: &str, scripts: &[Module], builtin: &[(&str, Table)]) -> bool {
 /// The scripts of a call.
 pub(super) struct Modules {
     /// The called script, and then its modules in the order of their first `require`.
-    known: SmallVec<[Module; 1]>,
+    known: SmallVec<Module, 1>,
     /// The running scripts as indexes into `known`, the called one first.
-    running: SmallVec<[usize; 2]>,
+    running: SmallVec<usize, 2>,
     /// The built-in modules that the call has required.
     pub(super) builtin: Vec<(&'static str, Table)>,
 }
@@ -64,8 +64,8 @@ pub(super) struct Modules {
 impl Modules {
     pub(super) fn new(name: ScriptName, script: Arc<Script>) -> Self {
         Modules {
-            known: smallvec![Module { name, script, result: None }],
-            running: smallvec![0],
+            known: [Module { name, script, result: None }].into(),
+            running: [0].into(),
             builtin: Vec::new(),
         }
     }

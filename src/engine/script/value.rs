@@ -15,7 +15,7 @@ use super::numbers::{Int64, text, whole};
 /// number.
 pub(super) fn stored(value: &Value) -> Option<ShortBytes> {
     match value {
-        Value::String(text) => Some(ShortBytes::from_slice(&text.as_bytes())),
+        Value::String(text) => Some(ShortBytes::from(&*text.as_bytes())),
         Value::Number(float) if float.is_finite() => Some(float_text(*float).into_bytes().into()),
         value => whole(value).map(|int| itoa::Buffer::new().format(int).as_bytes().into()),
     }

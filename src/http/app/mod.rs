@@ -73,7 +73,7 @@ pub(super) fn find(server: &ServerState, head: &RequestHead) -> Option<Result<Si
         let host = HostName::of_header(head.header(&HOST)?)?;
         let site = Site::of_host(&server.node.group().state().latest(), &host, &head.path, origin)?;
         // This node may have got its address after the host was bound.
-        Some(site).filter(|_| host_of_url(&server.url) != Some(host))
+        (host_of_url(&server.url) != Some(host)).then_some(site)
     };
     on_host().or_else(|| Site::of_path(&head.path, origin)).or_else(|| {
         let state = server.node.group().state().latest();

@@ -12,7 +12,7 @@ const FIELDS_MAX: usize = 6;
 
 /// At most [`FIELDS_MAX`] fields, sorted by name, and no name twice. A load sends millions, so most need no allocation.
 #[derive(Default)]
-pub(crate) struct OperationFields<'a>(SmallVec<[(SmolStr, &'a RawValue); 3]>);
+pub(crate) struct OperationFields<'a>(SmallVec<(SmolStr, &'a RawValue), 3>);
 
 impl<'a> OperationFields<'a> {
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &'a RawValue)> {

@@ -114,7 +114,7 @@ impl Query {
         let fields = fields.filter(|field| field.name != TICKET && field.name != REMOTE_ADDR);
         // Listing a file twice makes its name a repeated one. Sorting a few names costs less than hashing them.
         let files = fields.clone().filter(|field| field.file.is_some());
-        let mut names: SmallVec<[_; 16]> =
+        let mut names: SmallVec<_, 16> =
             fields.clone().chain(files).map(|field| &field.name).collect();
         names.sort_unstable();
         let runs = names.chunk_by(|a, b| a == b);

@@ -366,7 +366,7 @@ where
                 let (stream, distrusted) = accepted.split();
                 // A page of any origin could use the browser's certificate, and `distrusted` would not end a WebSocket.
                 let has_certificate = stream.get_ref().1.peer_certificates().is_some();
-                self.serve(stream, open, distrusted, Some(held).filter(|_| !has_certificate)).await;
+                self.serve(stream, open, distrusted, (!has_certificate).then_some(held)).await;
             }
             // The client has the reason too.
             Err(why) => {

@@ -52,7 +52,7 @@ const ROW_OVERHEAD: usize = 128;
 /// A cached row.
 struct Entry {
     /// Inline if it is short, which saves a cache miss.
-    key: SmallVec<[u8; 40]>,
+    key: SmallVec<u8, 40>,
     /// Number of the commit since which the row has this value.
     since: u64,
     /// `None` if the row does not exist.
@@ -179,7 +179,7 @@ impl RowCache {
         let mut shard = self.shard(hash);
         if *shard.written(hash) <= at {
             let value = value.map(|value| Value::of(key, value, || value.clone()));
-            shard.put(hash, Entry { key: SmallVec::from_slice(key), since: at, value });
+            shard.put(hash, Entry { key: SmallVec::from(key), since: at, value });
         }
     }
 
@@ -207,7 +207,7 @@ impl RowCache {
             if is_kept(key, value) {
                 // A copy, because a slice would keep its whole log entry in memory.
                 let value = value.map(|value| Value::of(key, value, || shared_copy(value)));
-                shard.put(hash, Entry { key: SmallVec::from_slice(key), since: commit, value });
+                shard.put(hash, Entry { key: SmallVec::from(key), since: commit, value });
             } else {
                 shard.remove(hash);
             }

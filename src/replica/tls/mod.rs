@@ -69,10 +69,11 @@ pub fn node_id(host: &str) -> Option<u64> {
 
 /// Makes the cryptography that of libraries which choose none. A second call does nothing.
 pub fn install_provider() {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = Arc::unwrap_or_clone(provider()).install_default();
 }
 
 /// The cryptography: ring, which needs no more than a C compiler to build.
+#[expect(deprecated, reason = "the post-quantum provider may need CMake to build")]
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -117,7 +117,7 @@ impl Shared {
     }
 
     async fn run_writer(self: Arc<Self>, mut rng: Rng) {
-        for step in 1.. {
+        for step in 1..usize::MAX {
             let (key, is_set) = match step % ROUND {
                 0 => (RELEASE, true),
                 1 => (LEASE, true),

@@ -52,7 +52,7 @@ impl Gate {
                 return Ok(());
             }
             if std::mem::replace(&mut was_request, is_request) != is_request
-                && self.remaining.fetch_update(SeqCst, SeqCst, |n| n.checked_sub(1)) == Ok(1)
+                && self.remaining.try_update(SeqCst, SeqCst, |n| n.checked_sub(1)) == Ok(1)
             {
                 self.is_holding.store(true, SeqCst);
                 while self.is_holding.load(SeqCst) {

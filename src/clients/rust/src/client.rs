@@ -27,6 +27,7 @@ impl Client {
         if urls.to_ascii_lowercase().contains("https://") {
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         }
+        #[expect(deprecated, reason = "the post-quantum provider may need CMake to build")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()

@@ -52,7 +52,7 @@ pub fn quoted_name(text: &str) -> Option<(String, &str)> {
 
 fn bare_name(text: &str) -> Option<(String, &str)> {
     let name = text.split(['.', ',']).next()?.trim_end();
-    Some((name.to_owned(), text.strip_prefix(name)?)).filter(|_| is_bare_name(name))
+    is_bare_name(name).then_some((name.to_owned(), text.strip_prefix(name)?))
 }
 
 fn is_bare_name(name: &str) -> bool {

@@ -102,12 +102,7 @@ impl Cell {
         let entries = (1..).zip(&self.log).filter(|(index, _)| *index >= done.log.index);
         let commands = entries.map(|(index, command)| (index, command.effect.writes())).collect();
         let log = LogExcerpt { commands, end: self.next_index(), is_current: true };
-        copy::fetch(
-            &self.site(&bucket),
-            (of, done),
-            Some(log).filter(|_| !is_purged),
-            self.next_index(),
-        )
+        copy::fetch(&self.site(&bucket), (of, done), (!is_purged).then_some(log), self.next_index())
     }
 
     fn rows(&self, table: Table) -> BTreeMap<Bytes, Bytes> {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::*;
 use crate::error::Result;
 use crate::kv::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_WRITES_MAX};
-use crate::kv::store::{Pair, Store as _};
+use crate::kv::store::Pair;
 
 const BUCKET: BucketId = BucketId(1);
 

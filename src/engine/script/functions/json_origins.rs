@@ -67,9 +67,9 @@ impl<'t> NumberTexts<'t> {
     pub(super) fn original(&mut self, float: f64) -> Option<Vec<u8>> {
         // Sixteen digits in a row cover one of these pieces.
         let is_numeric =
-            |piece: &[u8]| piece.iter().all(|byte| byte.is_ascii_digit() || *byte == b'.');
+            |piece: &[u8; 8]| piece.iter().all(|byte| byte.is_ascii_digit() || *byte == b'.');
         let rest = self.rest;
-        if !*self.may_be_long.get_or_insert_with(|| rest.chunks_exact(8).any(is_numeric)) {
+        if !*self.may_be_long.get_or_insert_with(|| rest.as_chunks().0.iter().any(is_numeric)) {
             return may_be_rounded(&Value::Number(float)).then(|| float_text(float).into());
         }
         let text = (0..=std::mem::take(&mut self.passed)).fold(None, |_, _| self.next_number())?;

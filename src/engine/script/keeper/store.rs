@@ -51,7 +51,7 @@ impl Store {
         self.bytes
     }
 
-    pub(super) fn variants(&mut self, key: &Key) -> SmallVec<[Rc<Instance>; VARIANTS_MAX]> {
+    pub(super) fn variants(&mut self, key: &Key) -> SmallVec<Rc<Instance>, VARIANTS_MAX> {
         self.clock += 1;
         let variants = self.slots.get(key).into_iter().flat_map(|slot| &slot.variants);
         variants.map(|(instance, _)| Rc::clone(instance)).collect()

@@ -68,7 +68,7 @@ pub(super) fn receive_chunks(receiver: mpsc::Receiver<Chunk>) -> impl Stream<Ite
     futures::stream::unfold(Some(receiver), async |receiver| {
         let mut receiver = receiver?;
         match receiver.recv().await {
-            Some(Chunk { text, is_last }) => Some((Ok(text), Some(receiver).filter(|_| !is_last))),
+            Some(Chunk { text, is_last }) => Some((Ok(text), (!is_last).then_some(receiver))),
             None => Some((Err(Error::Internal("the list was cut".to_owned())), None)),
         }
     })

@@ -47,8 +47,7 @@ impl OpenSends {
     pub fn begin(&self, bucket: BucketId) -> Option<Counted> {
         // Counted first: a handover that begins meanwhile then waits for it.
         let (send, handovers) = (self.sends.raise(Some(bucket)), self.handovers.0.borrow());
-        Some(send)
-            .filter(|_| !handovers.contains_key(&None) && !handovers.contains_key(&Some(bucket)))
+        (!handovers.contains_key(&None) && !handovers.contains_key(&Some(bucket))).then_some(send)
     }
 
     /// Waits for the open sends of one bucket or of all, for a limited time. No other begins while the result lives.

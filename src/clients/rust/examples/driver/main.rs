@@ -162,6 +162,7 @@ impl Driver {
     }
 }
 
+#[expect(deprecated, reason = "the client uses this provider too")]
 fn trusting(path: &str) -> Option<rustls::ClientConfig> {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(path).ok()?).ok()?;

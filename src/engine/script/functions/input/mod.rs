@@ -130,7 +130,7 @@ impl Sources {
     }
 
     /// The values that the query and the form have for a name.
-    fn texts_of(&self, host: &Host, name: &str) -> mlua::Result<SmallVec<[Given; 1]>> {
+    fn texts_of(&self, host: &Host, name: &str) -> mlua::Result<SmallVec<Given, 1>> {
         let mut values = SmallVec::new();
         if let Some(request) = &self.request {
             host.budget.charge(request.fields.len())?;

@@ -213,11 +213,11 @@ impl<'r> Rule<'r> {
 
     /// Makes one list of the values of a repeated field, such as `<select multiple>`, unless they are JSON.
     #[inline]
-    pub(super) fn gather(&self, values: &mut SmallVec<[Given; 1]>) -> mlua::Result<()> {
+    pub(super) fn gather(&self, values: &mut SmallVec<Given, 1>) -> mlua::Result<()> {
         if self.kind == Type::List { self.gather_list(values) } else { Ok(()) }
     }
 
-    fn gather_list(&self, values: &mut SmallVec<[Given; 1]>) -> mlua::Result<()> {
+    fn gather_list(&self, values: &mut SmallVec<Given, 1>) -> mlua::Result<()> {
         let texts = values.iter().filter_map(|given| match given {
             Given::Text(text) if !text.is_empty() => Some(text),
             _ => None,

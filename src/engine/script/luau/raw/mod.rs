@@ -92,7 +92,7 @@ pub(in crate::script) fn with_stack<T, R: FromLuaMulti>(
 }
 
 /// Bytes that need no allocation unless they are long.
-pub(in crate::script) type ShortBytes = smallvec::SmallVec<[u8; 96]>;
+pub(in crate::script) type ShortBytes = smallvec::SmallVec<u8, 96>;
 
 /// An argument of a host function. A string is copied straight from the stack, without a reference to it.
 pub(in crate::script) enum Argument {
@@ -103,7 +103,7 @@ pub(in crate::script) enum Argument {
 impl FromLua for Argument {
     fn from_lua(value: Value, _: &Lua) -> mlua::Result<Self> {
         Ok(match value {
-            Value::String(text) => Argument::Text(ShortBytes::from_slice(&text.as_bytes())),
+            Value::String(text) => Argument::Text(ShortBytes::from(&*text.as_bytes())),
             other => Argument::Other(other),
         })
     }
@@ -112,7 +112,7 @@ impl FromLua for Argument {
         // SAFETY: mlua passes a valid index, and the string stays on the stack while it is copied.
         unsafe {
             match text_at(lua.state(), index) {
-                Some(text) => Ok(Argument::Text(ShortBytes::from_slice(text))),
+                Some(text) => Ok(Argument::Text(ShortBytes::from(text))),
                 None => Value::from_stack(index, lua).map(Argument::Other),
             }
         }
@@ -134,7 +134,7 @@ impl FromLuaMulti for Arguments {
             all.push(unsafe {
                 match text_at(lua.state(), index) {
                     // Copies of long strings would evade the memory limit.
-                    Some(text) if text.len() <= 64 => Argument::Text(ShortBytes::from_slice(text)),
+                    Some(text) if text.len() <= 64 => Argument::Text(ShortBytes::from(text)),
                     _ => Argument::Other(Value::from_stack(index, lua)?),
                 }
             });
