@@ -54,7 +54,7 @@ class Key:
         self.jwk = {**self.library.to_jwk(self.public, as_dict=True), "kid": kid}
 
     def token(self, payload, **header):
-        return jwt.encode(payload, self.private, self.algorithm, {"kid": self.kid, **header})
+        return jwt.encode(payload, jwt.Key.load(self.private, self.algorithm), self.algorithm, {"kid": self.kid, **header})
 
     def sign(self, message):
         return self.library.sign(message, self.library.prepare_key(self.private))
@@ -125,7 +125,8 @@ def test_pyjwt_accepts_our_tokens(call, algorithm, form):
         secret = own.private.private_bytes(Encoding.PEM, getattr(PrivateFormat, form), NoEncryption()).decode()
     options = {"algorithm": algorithm, "key": secret, "kid": "k1", "ttl": 300}
     token = call("/sign", claims=payload, options=options)["token"]
-    decoded = jwt.decode(token, own.public, [algorithm], issuer=ISSUER, audience=AUDIENCE, leeway=60)
+    public = jwt.Key.load(own.public, algorithm)
+    decoded = jwt.decode(token, public, [algorithm], issuer=ISSUER, audience=AUDIENCE, leeway=60)
     assert decoded == {**payload, "iat": decoded["iat"], "exp": decoded["iat"] + 300}
     assert jwt.get_unverified_header(token) == {"alg": algorithm, "kid": "k1", "typ": "JWT"}
 
@@ -177,7 +178,7 @@ def test_a_key_set_yields_only_the_named_key_for_signatures(verify, algorithm):
     unusable = [{"kty": "future"}, {**other.jwk, "kid": own.kid, "alg": "XX999"}, "no key"]
     keys = {"keys": [*unusable, other.jwk, own.jwk]}
     assert verify(own.token(payload), algorithm, key=keys) == payload
-    assert verify(jwt.encode(payload, own.private, algorithm), algorithm, key=keys) == payload
+    assert verify(jwt.encode(payload, jwt.Key.load(own.private, algorithm), algorithm), algorithm, key=keys) == payload
     assert verify(own.token(payload, kid=other.kid), algorithm, key=keys) == WRONG_SIGNATURE
     assert verify(own.token(payload, kid="unknown"), algorithm, key=keys) == NO_KEY
     for purpose in ({"use": "enc"}, {"key_ops": ["encrypt"]}, {"alg": "PS256"}):
@@ -244,7 +245,7 @@ def test_es256_takes_no_signature_in_der(verify):
 def test_a_short_rsa_key_verifies_nothing(verify):
     short = rsa.generate_private_key(65537, 1024)
     jwk = key("RS256").library.to_jwk(short.public_key(), as_dict=True)
-    assert verify(jwt.encode(claims(), short, "RS256"), "RS256", key=jwk) == WRONG_SIGNATURE
+    assert verify(jwt.encode(claims(), jwt.Key.load(short, "RS256"), "RS256"), "RS256", key=jwk) == WRONG_SIGNATURE
 
 
 @pytest.mark.parametrize("name", ["sha1", "sha256", "sha512"])

@@ -5,7 +5,7 @@ import { perform } from "./calls.mjs";
 
 // Node bundles undici but does not export it. An application would import `Agent` from the package.
 new Headers();
-const Agent = globalThis[Symbol.for("undici.globalDispatcher.1")].constructor;
+const Agent = globalThis[Symbol.for("undici.globalDispatcher.2")].constructor;
 
 function fetchWith(files) {
   const connect = Object.fromEntries(Object.entries(files).map(([name, path]) => [name, readFileSync(path)]));
