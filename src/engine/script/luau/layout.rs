@@ -12,6 +12,7 @@ use std::mem::MaybeUninit;
 
 use mlua::{Function, Lua, Table, Value, Variadic, ffi};
 
+use super::bytecode::LONG;
 use super::raw::{Cursor, PROXY_STATE, Peeked, Slot, Stack};
 
 // These are the beginnings of the structures in Luau's `lobject.h` and `lstate.h`.
@@ -91,6 +92,9 @@ struct CallInfo {
 const CLOSE_UPVALUES: u8 = 11;
 const RETURN: u8 = 22;
 const CALL: u8 = 21;
+/// A call with a second word. Without a native compiler, the VM sets that word to `SEALED` before it makes the call.
+const CALL_WITH_FEEDBACK: u8 = 87;
+const SEALED: u32 = u32::MAX;
 
 unsafe extern "C" {
     /// Unlike a comparison of slices, it may read the padding of values.
@@ -289,18 +293,28 @@ impl Instruction {
         lua.inspect_stack(level, |frame| frame.source().what != "C")
             .filter(|is_lua| *is_lua && level > 0)?;
         // SAFETY: the VM's layout is verified. The frame exists, and as a Lua function it has run an instruction.
-        let (call, wanted) = lua.exec_raw_lua(|lua| unsafe {
+        let (last, wanted) = lua.exec_raw_lua(|lua| unsafe {
             let frame = (*lua.state().cast::<State>()).1.sub(level);
             (Instruction((*frame).next_instruction.sub(1)), (*frame.add(1)).wanted_results)
         });
+        // No instruction begins with `SEALED`, so a word precedes it.
+        let (call, expected) = match last.word() {
+            SEALED => (last.after(-1), CALL_WITH_FEEDBACK),
+            _ => (last, CALL),
+        };
         // The second word of another instruction never has both the opcode and the count.
         let [operation, _, _, count] = call.word().to_le_bytes();
-        (operation == CALL && c_int::from(count) - 1 == wanted).then_some(call)
+        (operation == expected && c_int::from(count) - 1 == wanted).then_some(call)
     }
 
     pub(super) fn word(self) -> u32 {
         // SAFETY: the code is our own compiler's, whose jumps stay within a function, and whose paths all end with a return.
         unsafe { *self.0 }
+    }
+
+    /// The instruction that follows this one in the code.
+    pub(super) fn next(self) -> Self {
+        self.after(1 + i32::from(LONG.contains(&self.word().to_le_bytes()[0])))
     }
 
     /// The word at a distance. The caller may only follow the flow of the code.

@@ -126,7 +126,7 @@ impl Walk<'_> {
         if count == 0 || position + 1 < count {
             let is_expanded = call.is_expanded && count == 0;
             self.visit(Place {
-                at: call.at.after(1),
+                at: call.at.next(),
                 register: first + position,
                 is_expanded,
                 ..call
@@ -155,7 +155,7 @@ impl Walk<'_> {
         let (word, own) = (place.at.word(), place.register);
         let [operation, a, b, c] = word.to_le_bytes().map(usize::from);
         let is_long = LONG.contains(&(operation as u8));
-        let next = place.at.after(1 + i32::from(is_long));
+        let next = place.at.next();
         let Effect { used, overwrites, flow } = match operation {
             MOVE if own == b => {
                 self.visit(Place { at: next, register: a, is_assigned: true, ..place });
@@ -280,8 +280,10 @@ fn effect(place: Place, [operation, a, b, c]: [usize; 4], extra: u32) -> Effect 
         16 | 18 | 84 => only(reads(&[a, b]), Flow::Next),
         // NAMECALL
         20 | 85 => Effect { overwrites: own == a || own == a + 1, ..into_a(reads(&[b])) },
-        // CALL, whose list includes the function.
-        21 => Effect { overwrites: own >= a, ..into_a(in_list(a, if b == 0 { 0 } else { b + 1 })) },
+        // CALL and CALLFB, whose list includes the function.
+        21 | 87 => {
+            Effect { overwrites: own >= a, ..into_a(in_list(a, if b == 0 { 0 } else { b + 1 })) }
+        }
         // JUMP, JUMPBACK, JUMPX
         23 | 24 => only(None, Flow::Jump(word >> 16)),
         67 => only(None, Flow::Jump(word >> 8)),
