@@ -48,7 +48,9 @@ async fn each_bucket_comes_back_alone_heavy() {
         |dir: &std::path::Path| dir.read_dir().unwrap().next().unwrap().unwrap().path();
     let base = only_child(&only_child(store.as_ref()).join("base"));
     assert!(base.join("00006").exists() && !base.join("00007").exists());
-    std::fs::write(base.join("00006"), "damaged").unwrap();
+    // A part of another size would disqualify the whole base before any is read.
+    let size = base.join("00006").metadata().unwrap().len();
+    std::fs::write(base.join("00006"), vec![0; size as usize]).unwrap();
     assert!(restore("first", "first-again").success);
     assert!(!restore("last", "last-again").success);
 }

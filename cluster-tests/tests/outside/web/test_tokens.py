@@ -54,7 +54,8 @@ class Key:
         self.jwk = {**self.library.to_jwk(self.public, as_dict=True), "kid": kid}
 
     def token(self, payload, **header):
-        return jwt.encode(payload, jwt.Key.load(self.private, self.algorithm), self.algorithm, {"kid": self.kid, **header})
+        key = jwt.Key.load(self.private, self.algorithm)
+        return jwt.encode(payload, key, self.algorithm, {"kid": self.kid, **header})
 
     def sign(self, message):
         return self.library.sign(message, self.library.prepare_key(self.private))
