@@ -286,7 +286,9 @@ fn with_allow(
     rejected: Option<&Method>,
 ) -> Response {
     let allow = route.map_or("OPTIONS".to_owned(), |route| route.allow(rejected));
-    response.headers_mut().extend(HeaderValue::try_from(allow).map(|allow| (ALLOW, allow)));
+    response
+        .headers_mut()
+        .extend(HeaderValue::from_bytes(allow.as_bytes()).map(|allow| (ALLOW, allow)));
     response
 }
 

@@ -209,7 +209,7 @@ fn request_of(server: &ServerState, head: &RequestHead) -> Result<Parts> {
     headers.remove("x-forwarded-for");
     let client = proxies::client_address(trusted, peer, &head.headers)
         .map_or(peer.to_string(), |client| client.to_string());
-    if let Ok(client) = HeaderValue::try_from(client) {
+    if let Ok(client) = HeaderValue::from_bytes(client.as_bytes()) {
         headers.insert("x-forwarded-for", client);
     }
     headers.insert(MOVED_HOPS, HeaderValue::from(hops + 1));

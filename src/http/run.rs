@@ -56,7 +56,7 @@ async fn trace(
         let stage =
             |(name, took): (_, Duration)| format!("{name};dur={:.3}", took.as_secs_f64() * 1e3);
         let stages: Vec<_> = trace.stages().into_iter().map(stage).collect();
-        if let Ok(stages) = HeaderValue::from_str(&stages.join(", ")) {
+        if let Ok(stages) = HeaderValue::from_bytes(stages.join(", ").as_bytes()) {
             response.headers_mut().append(SERVER_TIMING, stages);
         }
     }

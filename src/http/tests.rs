@@ -107,7 +107,7 @@ impl HttpLayer {
         let (method, uri) = line.split_once(' ').unwrap();
         let mut request = http::Request::builder().method(method).uri(uri);
         for (name, value) in headers {
-            request = request.header(*name, *value);
+            request = request.header(*name, value.as_bytes());
         }
         let request = request.body(Body::from(body.to_owned())).unwrap();
         let origin = Origin { remote_addr: "192.0.2.7".into(), hops: 0, connection: None };

@@ -73,7 +73,8 @@ fn alone(line: &Value, hops: u32) -> Option<Reply> {
             Some(number) => number.to_string(),
             None => continue,
         };
-        headers.insert(HeaderName::from_static(name), HeaderValue::from_str(&value).ok()?);
+        headers
+            .insert(HeaderName::from_static(name), HeaderValue::from_bytes(value.as_bytes()).ok()?);
     }
     let body = match line.get("body") {
         Some(body) => body.as_str()?.to_owned(),

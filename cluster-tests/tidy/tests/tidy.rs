@@ -331,6 +331,20 @@ fn nothing_is_left_unfinished() {
     assert_none(&failures);
 }
 
+/// These conversions reject text that is not ASCII, which users' keys, URLs and headers may have.
+#[test]
+fn headers_are_made_from_bytes() {
+    let mut failures = Vec::new();
+    for source in all_rust().into_iter().filter(|source| !source.path.ends_with("tidy.rs")) {
+        for (index, line) in source.text.lines().enumerate() {
+            if line.contains("HeaderValue::from_str") || line.contains("HeaderValue::try_from") {
+                failures.push(format!("{}:{}: use `from_bytes`", source.path, index + 1));
+            }
+        }
+    }
+    assert_none(&failures);
+}
+
 #[test]
 fn every_file_is_compiled() {
     let all: BTreeMap<String, Source> =

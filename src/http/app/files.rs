@@ -101,7 +101,7 @@ impl Found {
         for (name, value) in self.web.headers_of(self.path.as_str()) {
             let name = HeaderName::try_from(name).map_err(invalid)?;
             if is_on_host || name == CONTENT_ENCODING || Sender::App.check(name.as_str()).is_ok() {
-                headers.insert(name, HeaderValue::try_from(value).map_err(invalid)?);
+                headers.insert(name, HeaderValue::from_bytes(value.as_bytes()).map_err(invalid)?);
             }
         }
         Ok(response)
@@ -116,7 +116,7 @@ impl Found {
             Sha256::new_with_prefix(hash).chain_update(header).finalize().into()
         };
         let hash = hex::encode(headers.chain(own_type).fold(self.file.sha256, add).split_at(16).0);
-        HeaderValue::try_from(format!("\"{hash}{encoding}\"")).map_err(invalid)
+        HeaderValue::from_bytes(format!("\"{hash}{encoding}\"").as_bytes()).map_err(invalid)
     }
 
     /// Leaves the response whole for a malformed header and for several ranges, as RFC 9110 allows.
@@ -145,7 +145,8 @@ impl Found {
                 (StatusCode::RANGE_NOT_SATISFIABLE, "*".to_owned(), content.slice(..0))
             }
         };
-        let range = HeaderValue::try_from(format!("bytes {range}/{size}")).map_err(invalid)?;
+        let range =
+            HeaderValue::from_bytes(format!("bytes {range}/{size}").as_bytes()).map_err(invalid)?;
         response.headers_mut().insert(CONTENT_RANGE, range);
         (*response.status_mut(), *response.body_mut()) = (status, Body::from(part));
         Ok(())

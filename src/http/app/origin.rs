@@ -140,7 +140,7 @@ impl Access {
                 // With credentials, `*` is no wildcard.
                 let names: Vec<_> =
                     headers.keys().map(HeaderName::as_str).chain([REQUEST_ID]).collect();
-                let exposed = HeaderValue::try_from(names.join(", "));
+                let exposed = HeaderValue::from_bytes(names.join(", ").as_bytes());
                 headers.extend(exposed.map(|names| (ACCESS_CONTROL_EXPOSE_HEADERS, names)));
                 headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone());
                 headers.insert(ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));

@@ -207,8 +207,9 @@ impl Substitute {
 pub(super) fn add_slash(site: &Site) -> Result<Response> {
     let root = if site.is_on_host() { String::new() } else { format!("/~{}", site.bucket) };
     let query = if site.request.query.is_empty() { "" } else { "?" };
-    let location =
-        HeaderValue::try_from(format!("{root}{}/{query}{}", site.path, site.request.query));
+    let location = HeaderValue::from_bytes(
+        format!("{root}{}/{query}{}", site.path, site.request.query).as_bytes(),
+    );
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::PERMANENT_REDIRECT;
     response.headers_mut().insert(

@@ -50,7 +50,7 @@ pub(crate) async fn list(server: &ServerState, head: &RequestHead) -> Outcome {
         )
     })?;
     if is_cut && let Some(last) = buckets.last() {
-        let cursor = HeaderValue::from_str(&last.id);
+        let cursor = HeaderValue::from_bytes(last.id.as_bytes());
         let cursor = cursor.map_err(|e| Error::Internal(format!("a cursor: {e}")))?;
         response.headers_mut().insert(CURSOR, cursor);
         if limit < asked {

@@ -94,8 +94,10 @@ fn parse_head(
     let builder = http::Request::builder()
         .method(request.method.as_deref().unwrap_or("POST"))
         .uri(format!("{path}?{}", request.query));
-    let builder =
-        request.headers.iter().fold(builder, |builder, (name, value)| builder.header(name, value));
+    let builder = request
+        .headers
+        .iter()
+        .fold(builder, |builder, (name, value)| builder.header(name, value.as_bytes()));
     let built = builder
         .body(())
         .map_err(|error| Error::invalid(format!("the request of the dry run: {error}")))?;

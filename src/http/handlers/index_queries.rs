@@ -113,8 +113,9 @@ fn query(head: &RequestHead) -> Result<Query<'_>> {
     })
 }
 
-fn header(text: String) -> Result<HeaderValue> {
-    HeaderValue::try_from(text).map_err(|error| Error::Internal(format!("a header: {error}")))
+fn header(text: &str) -> Result<HeaderValue> {
+    HeaderValue::from_bytes(text.as_bytes())
+        .map_err(|error| Error::Internal(format!("a header: {error}")))
 }
 
 pub(crate) fn list(head: &RequestHead, reader: &Reader, txn: &mut Transaction) -> Result<Found> {
@@ -138,7 +139,7 @@ pub(crate) fn list(head: &RequestHead, reader: &Reader, txn: &mut Transaction) -
     page.truncate(written);
     let mut response = respond(StatusCode::OK, format.content_type(), writer.take());
     if let Some(cursor) = page.cursor() {
-        response.headers_mut().insert(CURSOR, header(cursor)?);
+        response.headers_mut().insert(CURSOR, header(&cursor)?);
         if written < limit || head.query.get("limit").is_none() {
             response.headers_mut().insert(TRUNCATED, HeaderValue::from_static("true"));
         }
@@ -153,7 +154,7 @@ pub(crate) fn get(head: &RequestHead, reader: &Reader, txn: &mut Transaction) ->
     let record = reader.record(txn, &key)?;
     let mut response = respond(StatusCode::OK, JSON, record.value);
     response.headers_mut().insert(ETAG, response::etag(record.version)?);
-    response.headers_mut().insert(paths::KEY, header(paths::encode(&key))?);
+    response.headers_mut().insert(paths::KEY, header(&paths::encode(&key))?);
     Ok(Found { response, is_empty: false })
 }
 

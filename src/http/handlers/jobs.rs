@@ -58,9 +58,9 @@ pub(crate) async fn list(server: &ServerState, head: &RequestHead) -> Outcome {
         let next = rows.split_off(limit.min(rows.len())).pop();
         name_blockers(txn, &mut rows)?;
         let mut response = format_rows(&rows, format, line)?;
-        if let Some(cursor) =
-            next.and_then(|next| HeaderValue::try_from(BASE64_URL_SAFE_NO_PAD.encode(next.id)).ok())
-        {
+        if let Some(cursor) = next.and_then(|next| {
+            HeaderValue::from_bytes(BASE64_URL_SAFE_NO_PAD.encode(next.id).as_bytes()).ok()
+        }) {
             response.headers_mut().insert(CURSOR, cursor);
             if limit < asked {
                 response.headers_mut().insert(TRUNCATED, HeaderValue::from_static("true"));

@@ -62,7 +62,7 @@ fn check_read(txn: &mut Transaction, head: &RequestHead, key: &Key) -> Result<()
 
 fn value_response(record: Record) -> Result<Response> {
     let (tag, expires_at) = (etag(record.version)?, record.expires_at);
-    let stored = record.content_type.and_then(|text| HeaderValue::from_str(&text).ok());
+    let stored = record.content_type.and_then(|text| HeaderValue::from_bytes(text.as_bytes()).ok());
     let mut response = respond(StatusCode::OK, stored.unwrap_or(TEXT), record.value);
     let headers = response.headers_mut();
     headers.insert(ETAG, tag);
@@ -161,7 +161,7 @@ mod tests {
     fn head(method: &str, uri: &str, headers: &[(&str, &str)]) -> RequestHead {
         let mut request = http::Request::builder().method(method).uri(uri);
         for (name, value) in headers {
-            request = request.header(*name, *value);
+            request = request.header(*name, value.as_bytes());
         }
         RequestHead::new(request.body(()).unwrap().into_parts().0, Origin::default())
     }

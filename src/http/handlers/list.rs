@@ -77,7 +77,7 @@ async fn list_response(
     let headers = response.headers_mut();
     response::set_revision(headers, revision);
     if let Some(cursor) = cursor {
-        let text = HeaderValue::from_str(&cursor.to_text()?);
+        let text = HeaderValue::from_bytes(cursor.to_text()?.as_bytes());
         headers.insert(CURSOR, text.map_err(|e| Error::Internal(format!("a cursor: {e}")))?);
     }
     *response.body_mut() = make_body(server, head, listing, stop).map_err(fail)?;

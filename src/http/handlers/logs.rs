@@ -60,7 +60,7 @@ pub(crate) async fn list(server: &ServerState, head: &RequestHead, source: Sourc
     let format = Format::of(head)?;
     let page = gather(server, head, source, cursor).await?;
     let mut response = format_rows(&page.entries, format, ToString::to_string)?;
-    if let Ok(cursor) = HeaderValue::try_from(format_cursor(&page.cursor)) {
+    if let Ok(cursor) = HeaderValue::from_bytes(format_cursor(&page.cursor).as_bytes()) {
         response.headers_mut().insert(paths::CURSOR, cursor);
     }
     if page.is_partial {

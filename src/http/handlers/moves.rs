@@ -131,7 +131,8 @@ pub(crate) fn with_identity(
         [(CLUSTER, server.node.group().cluster_id()), (SEEN_CLIENT, &*head.origin.remote_addr)];
     for (name, value) in facts.into_iter().filter(|_| head.headers.contains_key(MOVED_HOPS)) {
         response.headers_mut().extend(
-            HeaderValue::from_str(value).map(|value| (HeaderName::from_static(name), value)),
+            HeaderValue::from_bytes(value.as_bytes())
+                .map(|value| (HeaderName::from_static(name), value)),
         );
     }
     response

@@ -43,7 +43,8 @@ pub(crate) async fn delete(server: &ServerState, head: &RequestHead) -> Outcome 
             break answer;
         }
     };
-    let cursor = step.cursor.as_ref().and_then(|cursor| HeaderValue::from_str(cursor).ok());
+    let cursor =
+        step.cursor.as_ref().and_then(|cursor| HeaderValue::from_bytes(cursor.as_bytes()).ok());
     let body = to_json(&Deleted { deleted, dry_run, cursor: step.cursor })?;
     let mut response = from_result(Ok(Response { body, ..answer }))?;
     response.headers_mut().insert(http::header::CONTENT_TYPE, JSON);

@@ -40,7 +40,7 @@ pub(crate) async fn redirect(
 }
 
 fn see_leader(location: &str) -> Result<Response> {
-    let location = HeaderValue::from_str(location)
+    let location = HeaderValue::from_bytes(location.as_bytes())
         .map_err(|_| Error::invalid("the path or query has bytes that must be percent-encoded"))?;
     let text = "scripts run on the leader: follow Location\n";
     let mut response = respond(StatusCode::TEMPORARY_REDIRECT, response::TEXT, text.into());

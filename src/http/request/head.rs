@@ -88,7 +88,10 @@ impl RequestHead {
     pub(crate) fn new(mut parts: request::Parts, origin: Origin) -> Self {
         let host = match origin.hops {
             // HTTP/2 has the host in the URI.
-            0 => parts.uri.authority().and_then(|host| HeaderValue::from_str(host.as_str()).ok()),
+            0 => parts
+                .uri
+                .authority()
+                .and_then(|host| HeaderValue::from_bytes(host.as_str().as_bytes()).ok()),
             _ => parts.headers.remove(FORWARDED_HOST),
         };
         if let Some(host) = host {

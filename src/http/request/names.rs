@@ -246,7 +246,7 @@ impl Ignored {
     /// Lists the names in a response.
     pub(crate) fn report(&self, headers: &mut HeaderMap) {
         if !self.listed.is_empty()
-            && let Ok(names) = HeaderValue::try_from(self.listed.join(", "))
+            && let Ok(names) = HeaderValue::from_bytes(self.listed.join(", ").as_bytes())
         {
             headers.append(paths::IGNORED, names);
         }

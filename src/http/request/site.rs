@@ -78,7 +78,7 @@ impl Site {
     /// The value of [`SITE`].
     pub(crate) fn to_header(&self) -> Result<HeaderValue> {
         let id = self.request.bound_to.map(|id| format!(" {}", id.0)).unwrap_or_default();
-        HeaderValue::try_from(self.request.base.clone() + &id)
+        HeaderValue::from_bytes((self.request.base.clone() + &id).as_bytes())
             .map_err(|e| Error::Internal(format!("site: {e}")))
     }
 

@@ -73,7 +73,8 @@ impl Handshake {
         let is_allowed = !has_credentials || is_same_origin(headers);
         let authorization = offered.iter().find_map(|own| own.strip_prefix(AUTHORIZATION_PREFIX));
         if let Some(encoded) = authorization {
-            let value = HeaderValue::try_from(BASE64_URL_SAFE_NO_PAD.decode(encoded).ok()?).ok()?;
+            let value =
+                HeaderValue::from_bytes(&BASE64_URL_SAFE_NO_PAD.decode(encoded).ok()?).ok()?;
             headers.insert(AUTHORIZATION, value);
         }
         // A script must not see its caller's key.

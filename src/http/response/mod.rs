@@ -163,17 +163,15 @@ pub(crate) fn with_ignored(mut response: Response, ignored: &Ignored) -> Respons
 
 /// Adds the revision of the bucket that the answer was made from.
 pub(crate) fn set_revision(headers: &mut HeaderMap, revision: u64) {
-    // `HeaderValue::from` would allocate twice.
-    if let Ok(digits) = HeaderValue::from_str(itoa::Buffer::new().format(revision)) {
-        headers.insert(REVISION, digits);
-    }
+    headers.insert(REVISION, revision.into());
 }
 
 /// A version as an entity tag.
 pub(crate) fn etag(version: u64) -> Result<HeaderValue> {
     // A text without spare capacity becomes the header without another allocation.
     let text = ["\"", itoa::Buffer::new().format(version), "\""].concat();
-    HeaderValue::try_from(text).map_err(|e| Error::Internal(format!("entity tag: {e}")))
+    HeaderValue::from_maybe_shared(Bytes::from(text))
+        .map_err(|e| Error::Internal(format!("entity tag: {e}")))
 }
 
 /// Makes a response of the executor's result. If that fails, the request may have been applied all the same.
@@ -193,7 +191,7 @@ pub(crate) fn from_call_response(answer: kv::Response) -> Result<Response> {
     let declared = answer.headers.iter().find(is_type);
     let declared = declared
         .filter(|(_, value)| value != "text/plain")
-        .and_then(|(_, value)| HeaderValue::from_str(value).ok());
+        .and_then(|(_, value)| HeaderValue::from_bytes(value.as_bytes()).ok());
     let mut response = respond(status, declared.unwrap_or(TEXT), body);
     let headers = response.headers_mut();
     for (name, value) in answer.headers.iter().filter(|header| !is_type(header)) {
@@ -215,7 +213,7 @@ pub(crate) fn from_call_response(answer: kv::Response) -> Result<Response> {
 /// Adds a header that a script has set. The script's API has checked it; one that is not valid all the same
 /// is left out, and so is one with [`OWN_PREFIX`], unless the script's machine has added it.
 fn set_script_header(headers: &mut HeaderMap, name: &str, value: &str) {
-    let parsed = (name.parse::<HeaderName>(), HeaderValue::from_str(value));
+    let parsed = (name.parse::<HeaderName>(), HeaderValue::from_bytes(value.as_bytes()));
     if let (Ok(name), Ok(value)) = parsed
         && (name == REFUSED_WRITES || name == WARNING || !name.as_str().starts_with(OWN_PREFIX))
     {

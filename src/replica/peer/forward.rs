@@ -57,7 +57,7 @@ pub(super) fn write_headers(request: &Forwarded, headers: &mut HeaderMap) -> Res
         (ORIGIN, request.remote_addr.as_str()),
         (HOPS, &request.hops.to_string()),
     ] {
-        let value = HeaderValue::from_str(value)
+        let value = HeaderValue::from_bytes(value.as_bytes())
             .map_err(|_| Error::invalid("the request cannot be forwarded"))?;
         headers.insert(name, value);
     }

@@ -136,7 +136,7 @@ impl PeerIdentity {
 
     fn signed(&self, statement: &str) -> Result<HeaderMap> {
         let value = |text: &str| {
-            HeaderValue::from_str(text)
+            HeaderValue::from_bytes(text.as_bytes())
                 .map_err(|_| Error::Internal(format!("not a header value: {text:?}")))
         };
         let mut headers = HeaderMap::new();

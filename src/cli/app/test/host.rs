@@ -311,7 +311,7 @@ impl TestNode {
         for (name, value) in &request.headers {
             headers.insert(
                 HeaderName::try_from(name).map_err(|_| invalid(name))?,
-                HeaderValue::try_from(value).map_err(|_| invalid(value))?,
+                HeaderValue::from_bytes(value.as_bytes()).map_err(|_| invalid(value))?,
             );
         }
         let response = client.send_raw(method, &path, headers, request.body.clone()).await?;

@@ -221,7 +221,7 @@ impl Lease {
         self.task.abort();
         let version = self.state.borrow().version;
         if let (Some(request), Some(version)) = (&mut self.claim.release, version)
-            && let Ok(tag) = HeaderValue::from_str(&format!("\"{version}\""))
+            && let Ok(tag) = HeaderValue::from_bytes(format!("\"{version}\"").as_bytes())
         {
             request.headers.insert(IF_MATCH, tag);
         }

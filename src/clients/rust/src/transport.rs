@@ -535,7 +535,7 @@ fn failed(method: &Method, node: &str, error: &reqwest::Error) -> ClientError {
 }
 
 fn header_value(name: &str, value: &str) -> Result<HeaderValue> {
-    HeaderValue::from_str(value).map_err(|_| {
+    HeaderValue::from_bytes(value.as_bytes()).map_err(|_| {
         ClientError::Invalid(format!(
             "the {name} cannot be sent: a header has no control characters"
         ))

@@ -34,7 +34,7 @@ pub(super) fn accept(
     handshake: &Handshake,
     messages: impl Stream<Item = Bytes> + Send + 'static,
 ) -> Result<Response> {
-    let accept = HeaderValue::try_from(derive_accept_key(handshake.key.as_bytes()))
+    let accept = HeaderValue::from_bytes(derive_accept_key(handshake.key.as_bytes()).as_bytes())
         .map_err(|e| Error::Internal(format!("a WebSocket's key: {e}")))?;
     let mut response = Response::default();
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
