@@ -322,6 +322,21 @@ async fn no_row_is_written_after_a_rejected_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_row_whose_key_is_taken_meanwhile_does_not_count_as_loaded() {
+    let shop = Shop::start("load-race", Launch::of(1)).await;
+    shop.write("app/app.toml", r#"triggers.race = { prefix = "doc:0", script = "race" }"#);
+    shop.write("app/scripts/race.luau", r#"kvdb.set("doc:1999", "mine")"#);
+    shop.ok("push shop app");
+    shop.write(
+        "docs.csv",
+        (0..2000).fold("key,value\n".to_owned(), |all, id| format!("{all}{id},v\n")),
+    );
+    let load = "load shop docs.csv --prefix doc:";
+    shop.fails(load, "At least 1999 of 2000 rows are loaded: run it again with one of those");
+    assert!(shop.ok(&format!("{load} --keep-existing")).stdout.contains("1999 unchanged, 1 kept"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_load_survives_its_own_kill_and_that_of_the_leader_sized_timed() {
     let mut shop = Shop::start("load-kills", Launch::of(3)).await;
     let expected: BTreeMap<_, _> =

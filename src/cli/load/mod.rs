@@ -123,9 +123,15 @@ impl Load {
         let mut done = Tally::default();
         unless_stopped(self.write(&input, &target, &checked, &mut done)).await.map_err(
             |failure| {
+                let (loaded, command) = match done.different {
+                    conflicts @ 1.. if !self.keep_existing => {
+                        (done.rows - conflicts, "it again with one of those")
+                    }
+                    _ => (done.rows, "the same command again"),
+                };
                 let text = format!(
-                    "{failure}. At least {} of {} rows are loaded: run the same command again to continue",
-                    done.rows, checked.rows
+                    "{failure}. At least {loaded} of {} rows are loaded: run {command} to continue",
+                    checked.rows
                 );
                 if failure.is_unknown() { CliError::Unknown(text) } else { CliError::Other(text) }
             },
