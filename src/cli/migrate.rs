@@ -4,7 +4,8 @@ use clap::Args;
 use kvdb_core::api::indexes::{EXAMPLES_MAX, TriedCounts, TriedKey, TryMigration};
 use kvdb_core::api::time;
 use kvdb_core::clock::random_name;
-use kvdb_core::kv::migration::{Migration, MigrationState, Start};
+use kvdb_core::kv::ScriptName;
+use kvdb_core::kv::migration::{Migration, MigrationState, Start, requested};
 
 use super::index::builds::POLL;
 use super::terminal::error::CliError;
@@ -70,7 +71,15 @@ impl Migrate {
             (Some(script), Some(prefix)) => (script, prefix.clone()),
         };
         let earlier = retry(async || client.migrations(bucket).await).await?;
-        let earlier = earlier.into_iter().find(|own| own.script == *script && own.prefix == prefix);
+        let earlier = earlier.into_iter().find(|own| own.script == *script);
+        let start = Start { prefix: prefix.clone(), again: self.again, restore: None };
+        if self.dry_run
+            && let Err(error) =
+                requested(&ScriptName::parse(script)?, Some(&start), earlier.clone())
+        {
+            note(&format!("warning: without --dry-run, this command would fail: {error}"));
+        }
+        let earlier = earlier.filter(|own| own.prefix == prefix);
         if let Some(own) = earlier
             .as_ref()
             .filter(|own| self.again && own.state != MigrationState::Done && own.migrated > 0)
@@ -100,10 +109,7 @@ impl Migrate {
             let cursor = earlier.map(|own| own.cursor).unwrap_or_default();
             return dry_run(client, bucket, script, TryMigration { prefix, cursor }).await;
         }
-        let (once, start) = (
-            client.with_idempotency_key(Some(random_name())),
-            Start { prefix, again: self.again, restore: None },
-        );
+        let once = client.with_idempotency_key(Some(random_name()));
         let started = retry(async || once.migrate(bucket, script, Some(&start)).await).await?;
         follow(client, bucket, started).await
     }
@@ -114,7 +120,7 @@ async fn check_script(client: &Client, bucket: &str, script: &str) -> Result<()>
     let scripts = retry(async || client.scripts(bucket).await).await?;
     scripts.iter().find(|own| own.name == script).map(drop).ok_or_else(|| {
         CliError::Other(format!(
-            "no such script: {script}. Push the app first, and write the path below scripts/ without the extension"
+            "no such script: {script}. Upload it with `kvdb script put`, or push the app and write the path below scripts/ without the extension"
         ))
     })
 }

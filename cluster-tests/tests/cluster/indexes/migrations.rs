@@ -79,6 +79,11 @@ async fn a_failing_key_stops_a_migration_which_resumes_there_even_in_a_copy_heav
         .expect(403)
         .await;
     shop.fails("migrate shop migrations/add --prefix order:0", "has the prefix");
+    assert!(
+        shop.ok("migrate shop migrations/add --prefix none: --dry-run")
+            .stderr
+            .contains("has the prefix")
+    );
 
     shop.ok("delete shop poison:120");
     assert!(shop.ok(&format!("{MIGRATE} --dry-run")).stdout.contains("of 180 keys"));

@@ -241,8 +241,8 @@ pub(in crate::kv) fn change(
     Response::json(&new)
 }
 
-/// The migration as a request wants it.
-fn requested(
+/// The migration as a request wants it. Fails if the earlier one does not allow that.
+pub fn requested(
     script: &ScriptName,
     start: Option<&Start>,
     mut earlier: Option<Migration>,
