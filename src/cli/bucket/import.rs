@@ -257,7 +257,7 @@ impl<'i> Import<'i> {
         let own = self.client.with_key(self.final_key(attempt));
         if self.is_disabled && retry(async || own.bucket(self.bucket).await).await?.disabled {
             note(&format!(
-                "the copy serves only its owner until `kvdb bucket change {} --enable`",
+                "the copy serves only its owner until you run `kvdb bucket change {} --enable` with its secret key",
                 self.bucket
             ));
         } else {

@@ -101,7 +101,7 @@ The build continues if this command is interrupted.")]
     /// Build an index again. Queries use the old one until that is complete.
     #[command(after_help = "Examples:\n  kvdb index rebuild shop orders --key S")]
     Rebuild(Named),
-    /// Remove an index, or cancel its build. The records stay.
+    /// Remove an index, and any unfinished build of it. The records stay.
     #[command(alias = "delete", after_help = "Examples:\n  kvdb index drop shop orders --key S")]
     Drop(Named),
 }
