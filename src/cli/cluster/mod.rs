@@ -135,8 +135,10 @@ impl Cluster {
             Cluster::Check => return scrub::check(client).await,
             Cluster::Renew => return scrub::resync(client).await,
             Cluster::Version { raise, json } => {
-                let versions =
-                    if raise { client.raise_version().await? } else { client.versions().await? };
+                let mut versions = client.versions().await?;
+                if raise {
+                    versions = check_raised(versions.version, client.raise_version().await?)?;
+                }
                 return match json {
                     true => print_json(&versions),
                     false => print(versions_text(&versions).as_bytes()),
@@ -299,6 +301,21 @@ fn leads(status: &Status, member: &MemberStatus) -> &'static str {
     if status.leader == Some(member.id) { "yes" } else { "-" }
 }
 
+/// Fails if a member has held the version back. Such a member reports success itself, since it knows no later version.
+fn check_raised(before: u32, after: Versions) -> Result<Versions, CliError> {
+    let is_ahead = |member: &MemberVersion| member.version > Some(after.version);
+    match after.members.iter().find(|member| !is_ahead(member)) {
+        Some(MemberVersion { id, .. })
+            if after.version == before && after.members.iter().any(is_ahead) =>
+        {
+            Err(CliError::Other(format!(
+                "the version stays {before}: start node {id} with the new binary first"
+            )))
+        }
+        _ => Ok(after),
+    }
+}
+
 fn versions_text(versions: &Versions) -> String {
     let hint = match versions.common {
         Some(common) if common > versions.version => {
@@ -334,6 +351,21 @@ mod tests {
     use kvdb_core::api::DataState;
 
     use super::*;
+
+    #[test]
+    fn a_raise_fails_only_if_a_member_holds_it_back() {
+        let check = |before, known: [Option<u32>; 2]| {
+            let members =
+                known.into_iter().zip(1..).map(|(version, id)| MemberVersion { id, version });
+            let after = Versions { version: 8, common: None, members: members.collect() };
+            check_raised(before, after).err().map(|error| error.to_string())
+        };
+        for held in [Some(8), None] {
+            assert!(check(8, [Some(9), held]).unwrap().contains("node 2 "));
+            assert_eq!(check(8, [Some(8), held]), None, "there is nothing to raise");
+            assert_eq!(check(7, [Some(9), held]), None, "it has risen");
+        }
+    }
 
     fn status() -> Status {
         let member = |id: u64| MemberStatus {
