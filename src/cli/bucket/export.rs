@@ -71,7 +71,8 @@ pub(crate) async fn export(client: &Client, bucket: &str, is_quarantined: bool) 
         let end = memchr::memrchr(b'\n', &piece).map_or(0, |last| pending.len() + last + 1);
         pending.extend_from_slice(&piece);
         let lines: Vec<u8> = pending.drain(..end).collect();
-        for line in lines.split_inclusive(|byte| *byte == b'\n') {
+        let mut rest = lines.as_slice();
+        while let Some(line) = memchr::memchr(b'\n', rest).and_then(|end| rest.split_off(..=end)) {
             if bytes == 0 {
                 read_head(line).map_err(|_| no_export())?;
             }
