@@ -23,9 +23,9 @@ const BATCH_KEYS_MAX: usize = 256;
 /// While clients write, each batch is followed by a pause of this many times its running time.
 const PAUSE_FACTOR: u32 = 3;
 
-/// The maximum scale of a build's step. RocksDB inserts long sorted runs faster: this scale saves a third of a build's
-/// CPU time, and a larger one mostly costs memory.
-const SCALE_MAX: usize = 8;
+/// The maximum scale of a build's step. RocksDB inserts long sorted runs faster: this scale saves about a quarter of a
+/// build's CPU time, and a larger one needs more memory.
+const SCALE_MAX: usize = 4;
 /// A step is at most this fraction of the work before it.
 const SCALE_SHARE: usize = 16;
 
