@@ -24,7 +24,7 @@ const BATCH_KEYS_MAX: usize = 256;
 const PAUSE_FACTOR: u32 = 3;
 
 /// The maximum scale of a build's step. RocksDB inserts long sorted runs faster: this scale saves about a quarter of a
-/// build's CPU time, and a larger one needs more memory.
+/// build's CPU time, and a much larger one mostly costs memory.
 const SCALE_MAX: usize = 4;
 /// A step is at most this fraction of the work before it.
 const SCALE_SHARE: usize = 16;
