@@ -25,6 +25,8 @@ const BATCH_ROWS_MAX: usize = BATCH_OPERATIONS_MAX / 2;
 const BATCH_BYTES: usize = 1 << 20;
 /// The bytes in which the format and the header are looked for.
 const OPENING_BYTES: u64 = 256 << 10;
+/// A record of JSON that crosses the end of this buffer takes a slower path.
+const JSON_BUFFER_BYTES: usize = 1 << 20;
 
 pub(super) struct Input {
     name: String,
@@ -187,7 +189,10 @@ pub(super) fn parse(file: File, layout: &Layout, sink: &mut dyn Sink) -> Result<
         Format::Etcd | Format::Consul | Format::Cloudflare if has_fields => {
             Err("this format has fixed fields: none can be chosen".to_owned())
         }
-        format => json::parse(BufReader::new(opening.chain(text)), format, layout, sink),
+        format => {
+            let text = BufReader::with_capacity(JSON_BUFFER_BYTES, opening.chain(text));
+            json::parse(text, format, layout, sink)
+        }
     }
 }
 

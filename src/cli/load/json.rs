@@ -1,19 +1,17 @@
 //! Reads JSON, JSON lines and the exports of other stores, one record at a time.
 
-use std::cell::Cell;
 use std::fmt;
-use std::io::{self, BufRead, Read};
+use std::io::{BufRead, Read};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use serde::de::{
-    self, DeserializeOwned, DeserializeSeed, IgnoredAny, MapAccess, SeqAccess, Visitor,
-};
+use serde::de::{self, DeserializeSeed, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 use super::json_fields::{Fields, key_of, stored};
-use super::rows::{Expiry, Format, KeySource, Layout, RECORD_BYTES_MAX, Row, Sink, excerpt};
+use super::json_source::Source;
+use super::rows::{Expiry, Format, KeySource, Layout, Row, Sink, excerpt};
 use super::wrapped::Wrapped;
 
 type Result<T> = std::result::Result<T, String>;
@@ -35,15 +33,15 @@ pub(super) fn parse(
     layout: &Layout,
     sink: &mut dyn Sink,
 ) -> Result<()> {
-    let place = Position { line: Cell::new(1), bytes: Cell::new(0), is_skipping: Cell::new(false) };
-    let mut deserializer = serde_json::Deserializer::from_reader(Counted(&mut text, &place));
+    let source = Source::new(&mut text);
+    let mut deserializer = serde_json::Deserializer::from_reader(&source);
     let mut parser =
-        Parser { format, layout, sink, place: &place, problem: None, has_values: None, count: 0 };
+        Parser { format, layout, sink, source: &source, problem: None, has_values: None, count: 0 };
     let parsed = match format {
-        Format::Jsonl => parser.lines(text),
+        Format::Jsonl => parser.lines(),
         Format::Cloudflare => deserializer.deserialize_any(&mut parser).and_then(|()| {
             let mut rest = Vec::new();
-            text.take(256).read_to_end(&mut rest).map_err(serde_json::Error::io)?;
+            (&source).take(256).read_to_end(&mut rest).map_err(serde_json::Error::io)?;
             // Some versions of wrangler print this after the JSON.
             let is_end = matches!(rest.trim_ascii(), b"" | b"Success!") && rest.len() < 256;
             is_end
@@ -51,13 +49,13 @@ pub(super) fn parse(
                 .ok_or_else(|| de::Error::custom("trailing characters after the JSON"))
         }),
         _ => {
-            let (path, is_skipping) = (layout.records.as_deref(), &place.is_skipping);
+            let (path, is_skipping) = (layout.records.as_deref(), &source.is_skipping);
             let wrapped = Wrapped { path, records: &mut parser, is_skipping };
             wrapped.deserialize(&mut deserializer).and_then(|()| deserializer.end())
         }
     };
     parsed.map_err(|error| {
-        parser.problem.unwrap_or_else(|| match error.to_string() {
+        parser.problem.unwrap_or_else(|| match source.describe(&error) {
             text if text.starts_with("trailing characters") && format == Format::Json => {
                 format!("{text}: for a record on each line, pass --format jsonl")
             }
@@ -70,41 +68,11 @@ pub(super) fn parse(
     })
 }
 
-/// The parser's place in the text.
-struct Position {
-    line: Cell<u64>,
-    /// Since the last record.
-    bytes: Cell<usize>,
-    is_skipping: Cell<bool>,
-}
-
-/// `serde_json` reads byte by byte, so this knows its place.
-struct Counted<'p, R>(R, &'p Position);
-
-impl<R: BufRead> Read for Counted<'_, R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let Counted(text, Position { line, bytes, is_skipping }) = self;
-        let read = text.read(buffer)?;
-        line.set(
-            line.get() + buffer.iter().take(read).filter(|byte| **byte == b'\n').count() as u64,
-        );
-        bytes.set(if is_skipping.get() { 0 } else { bytes.get() + read });
-        match bytes.get() > RECORD_BYTES_MAX {
-            true => Err(io::Error::other(format!(
-                "line {}: a record is larger than {} MiB: if it is a list of records, name it with --records",
-                line.get(),
-                RECORD_BYTES_MAX >> 20
-            ))),
-            false => Ok(read),
-        }
-    }
-}
-
-struct Parser<'p> {
+struct Parser<'p, 't> {
     format: Format,
     layout: &'p Layout,
     sink: &'p mut dyn Sink,
-    place: &'p Position,
+    source: &'p Source<'t>,
     /// The mistake that stopped the parser. serde would add a position of its own.
     problem: Option<String>,
     /// Set once a record is read: true if the records have a field for the value.
@@ -145,61 +113,125 @@ struct CloudflareRecord {
     metadata: Option<IgnoredAny>,
 }
 
-impl Parser<'_> {
-    /// Parses whole lines, which is several times faster than a stream. From the first that is not one record, it continues as a stream.
-    fn lines(&mut self, mut text: impl BufRead) -> serde_json::Result<()> {
-        let (mut line, place) = (Vec::new(), self.place);
-        while (&mut text)
-            .take(RECORD_BYTES_MAX as u64)
-            .read_until(b'\n', &mut line)
-            .map_err(serde_json::Error::io)?
-            > 0
-            && line.ends_with(b"\n")
-            && let Some((record, fields)) = str::from_utf8(&line).ok().and_then(parse_line)
-        {
-            self.take::<serde_json::Error>(None, record, fields)?;
-            place.line.set(place.line.get() + 1);
-            line.clear();
+/// A record, in the form that its format needs.
+enum Parsed<'r> {
+    Fields(Fields<'r>),
+    Pair((&'r RawValue, &'r RawValue)),
+    Etcd(EtcdRecord),
+    Consul(ConsulRecord),
+    Cloudflare(CloudflareRecord),
+}
+
+impl<'r> Parsed<'r> {
+    /// Parses the record with which a text begins, and returns its length too.
+    fn first(format: Format, text: &'r [u8]) -> Result<(Self, usize)> {
+        let not_of = |store: &str, error: serde_json::Error| {
+            let cause = error.to_string();
+            let cause = cause.split(" at line ").next().unwrap_or_default();
+            format!("this is no record of {store}: {cause}")
+        };
+        let not_a_record = |_| "a record is an object, or a pair [KEY, VALUE]".to_owned();
+        match format {
+            Format::Etcd => first(text, Parsed::Etcd).map_err(|error| not_of("etcd", error)),
+            Format::Consul => first(text, Parsed::Consul).map_err(|error| not_of("Consul", error)),
+            Format::Cloudflare => {
+                first(text, Parsed::Cloudflare).map_err(|error| not_of("Cloudflare KV", error))
+            }
+            _ if text.starts_with(b"[") => first(text, Parsed::Pair).map_err(not_a_record),
+            _ => first(text, Parsed::Fields).map_err(not_a_record),
         }
-        // The parser counts the lines for its own messages.
-        let rest =
-            io::repeat(b'\n').take(place.line.get() - 1).chain(Counted(line.chain(text), place));
-        serde_json::Deserializer::from_reader(rest)
-            .into_iter::<Box<RawValue>>()
-            .try_for_each(|record| self.take(None, record?.get(), None))
+    }
+}
+
+fn first<'r, T: Deserialize<'r>>(
+    text: &'r [u8],
+    wrap: fn(T) -> Parsed<'r>,
+) -> serde_json::Result<(Parsed<'r>, usize)> {
+    let mut values = serde_json::Deserializer::from_slice(text).into_iter();
+    let value = values.next().unwrap_or_else(|| Err(de::Error::custom("it is empty")))?;
+    Ok((wrap(value), values.byte_offset()))
+}
+
+impl Parser<'_, '_> {
+    fn lines(&mut self) -> serde_json::Result<()> {
+        for record in
+            serde_json::Deserializer::from_reader(self.source).into_iter::<Box<RawValue>>()
+        {
+            self.take::<serde_json::Error>(None, record?.get(), None)?;
+            self.take_buffered::<serde_json::Error>(b"")?;
+        }
+        Ok(())
     }
 
-    /// Takes an element of an array, or a member of an object, with its fields if they are parsed already.
+    /// Takes the well-formed records that the buffer has next, each after a separator. Call it after the stream has read a record.
+    fn take_buffered<E: de::Error>(&mut self, separator: &[u8]) -> std::result::Result<(), E> {
+        let (source, format) = (self.source, self.format);
+        let mut text = source.text.borrow_mut();
+        let buffer = text.fill_buf().map_err(|error| self.stop::<E>(error.to_string()))?;
+        let (mut rest, size) = (buffer, buffer.len());
+        while let Some(start) = after_whitespace(rest).strip_prefix(separator).map(after_whitespace)
+            && let Ok((parsed, length)) = Parsed::first(format, start)
+            && let Some(Ok(record)) = start.get(..length).map(str::from_utf8)
+        {
+            let (taken, following) = rest.split_at(rest.len() - start.len() + length);
+            source.skip(taken);
+            self.take(None, record, Some(parsed))?;
+            rest = following;
+        }
+        let taken = size - rest.len();
+        text.consume(taken);
+        Ok(())
+    }
+
+    /// Takes an element of an array, or a member of an object, which may be parsed already.
     fn take<E: de::Error>(
         &mut self,
         name: Option<String>,
         record: &str,
-        fields: Option<Fields<'_>>,
+        parsed: Option<Parsed<'_>>,
     ) -> std::result::Result<(), E> {
-        self.place.bytes.set(0);
+        self.source.record_bytes.set(0);
         self.count += 1;
         let line =
-            self.place.line.get() - memchr::memchr_iter(b'\n', record.as_bytes()).count() as u64;
+            self.source.line() - memchr::memchr_iter(b'\n', record.as_bytes()).count() as u64;
         let row = match (self.format, name.clone()) {
-            (Format::Etcd, _) => self.etcd(line, record),
-            (Format::Consul, _) => self.consul(line, record),
             (Format::Cloudflare, Some(_)) if is_missing(record) => {
                 self.sink.remark("missing keys, which are skipped");
                 return Ok(());
             }
-            (Format::Cloudflare, name) if name.is_none() || record.starts_with('{') => {
-                self.cloudflare(line, name, record)
+            (Format::Cloudflare, name @ Some(_)) if record.starts_with('{') => {
+                self.row(line, name, record, parsed)
             }
             (_, Some(name)) if name == "header" && record.contains("\"cluster_id\"") => {
                 Err(other_format("etcd"))
             }
             (_, Some(name)) => stored(record).map(|value| Row::new(line, name, value)),
-            (_, None) => self.record(line, record, fields),
+            (_, None) => self.row(line, None, record, parsed),
         };
         row.and_then(|row| self.sink.row(row)).map_err(|problem| {
             let key = self.key_to_show(name, record).map(|key| format!(" (key {})", excerpt(&key)));
             self.stop(format!("line {line}: {problem}{}", key.unwrap_or_default()))
         })
+    }
+
+    fn row(
+        &mut self,
+        line: u64,
+        name: Option<String>,
+        record: &str,
+        parsed: Option<Parsed<'_>>,
+    ) -> Result<Row> {
+        let parsed = match parsed {
+            Some(parsed) => parsed,
+            None => Parsed::first(self.format, record.as_bytes())?.0,
+        };
+        match parsed {
+            Parsed::Fields(fields) => self.record(line, record, &fields),
+            Parsed::Pair((key, value)) => self.pair(line, key.get(), value.get()),
+            Parsed::Etcd(record) => self.etcd(line, record),
+            Parsed::Consul(record) => self.consul(line, record),
+            Parsed::Cloudflare(record) => self.cloudflare(line, name, record),
+        }
     }
 
     /// The key of a record that is rejected. Its line says little if the whole file is one.
@@ -221,27 +253,21 @@ impl Parser<'_> {
         E::custom("stopped")
     }
 
-    /// Reads an object with a key field, or a pair.
-    fn record(&mut self, line: u64, record: &str, fields: Option<Fields<'_>>) -> Result<Row> {
-        if record.starts_with('[')
-            && let Ok((key, value)) = serde_json::from_str::<(&RawValue, &RawValue)>(record)
-        {
-            return match (key.get(), value.get()) {
-                ("\"key\"", "\"value\"") if line == 1 => {
-                    Err("it is a header: remove it".to_owned())
-                }
-                (key, _) if key.starts_with('{') => {
-                    Err("it is an array of records: pass --format json".to_owned())
-                }
-                _ if self.layout.key_template.is_some() => {
-                    Err("a pair [KEY, VALUE] has no fields: omit --key-template".to_owned())
-                }
-                (key, value) => Ok(Row::new(line, key_of(key)?, stored(value)?)),
-            };
+    fn pair(&self, line: u64, key: &str, value: &str) -> Result<Row> {
+        match (key, value) {
+            ("\"key\"", "\"value\"") if line == 1 => Err("it is a header: remove it".to_owned()),
+            _ if key.starts_with('{') => {
+                Err("it is an array of records: pass --format json".to_owned())
+            }
+            _ if self.layout.key_template.is_some() => {
+                Err("a pair [KEY, VALUE] has no fields: omit --key-template".to_owned())
+            }
+            _ => Ok(Row::new(line, key_of(key)?, stored(value)?)),
         }
-        let fields = fields
-            .map_or_else(|| serde_json::from_str(record), Ok)
-            .map_err(|_| "a record is an object, or a pair [KEY, VALUE]")?;
+    }
+
+    /// Reads an object with a key field.
+    fn record(&mut self, line: u64, record: &str, fields: &Fields<'_>) -> Result<Row> {
         if let Some(name) = fields.repeated() {
             return Err(format!(
                 "the record has the field {} twice",
@@ -279,7 +305,7 @@ impl Parser<'_> {
         let key = match key {
             KeySource::Field(index) => key_of(fields.at(index))?.into_bytes(),
             KeySource::Template(template) => {
-                let (key, mistyped) = template.key(self.count, &fields)?;
+                let (key, mistyped) = template.key(self.count, fields)?;
                 mistyped.filter(|_| value.is_none()).inspect(|part| self.sink.mistyped(part));
                 key
             }
@@ -287,8 +313,8 @@ impl Parser<'_> {
         Ok(Row::new(line, key, stored(value.map_or(record, |index| fields.at(index)))?))
     }
 
-    fn etcd(&mut self, line: u64, record: &str) -> Result<Row> {
-        let EtcdRecord { key, value, lease } = decode(record, "etcd")?;
+    fn etcd(&mut self, line: u64, record: EtcdRecord) -> Result<Row> {
+        let EtcdRecord { key, value, lease } = record;
         self.has_values = self.has_values.max(Some(!value.is_empty()));
         if lease.is_some_and(|lease| lease.get().trim_matches('"') != "0")
             && self.layout.ttl.is_none()
@@ -298,16 +324,20 @@ impl Parser<'_> {
         Ok(Row::new(line, base64(&key)?, base64(&value)?))
     }
 
-    fn consul(&mut self, line: u64, record: &str) -> Result<Row> {
-        let ConsulRecord { key, flags, value } = decode(record, "Consul")?;
+    fn consul(&mut self, line: u64, record: ConsulRecord) -> Result<Row> {
+        let ConsulRecord { key, flags, value } = record;
         if flags != 0 {
             self.sink.remark("warning: keys whose flags are not copied");
         }
         Ok(Row::new(line, key, base64(&value.unwrap_or_default())?))
     }
 
-    fn cloudflare(&mut self, line: u64, name: Option<String>, record: &str) -> Result<Row> {
-        let record: CloudflareRecord = decode(record, "Cloudflare KV")?;
+    fn cloudflare(
+        &mut self,
+        line: u64,
+        name: Option<String>,
+        record: CloudflareRecord,
+    ) -> Result<Row> {
         if record.value.get() == "null" {
             return Err("the value is null".to_owned());
         }
@@ -349,7 +379,7 @@ impl Parser<'_> {
     }
 }
 
-impl<'de> DeserializeSeed<'de> for &mut Parser<'_> {
+impl<'de> DeserializeSeed<'de> for &mut Parser<'_, '_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(
@@ -360,7 +390,7 @@ impl<'de> DeserializeSeed<'de> for &mut Parser<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for &mut Parser<'_> {
+impl<'de> Visitor<'de> for &mut Parser<'_, '_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -370,6 +400,7 @@ impl<'de> Visitor<'de> for &mut Parser<'_> {
     fn visit_seq<A: SeqAccess<'de>>(self, mut records: A) -> std::result::Result<(), A::Error> {
         while let Some(record) = records.next_element::<Box<RawValue>>()? {
             self.take(None, record.get(), None)?;
+            self.take_buffered(b",")?;
         }
         Ok(())
     }
@@ -409,13 +440,12 @@ impl<'de> Visitor<'de> for &mut Parser<'_> {
     }
 }
 
-/// Returns the record of a line, and its fields if it is an object. `None` unless the line is one valid record.
-fn parse_line(line: &str) -> Option<(&str, Option<Fields<'_>>)> {
-    let record = line.trim_matches([' ', '\t', '\r', '\n']);
-    match record.starts_with('{') {
-        true => Some((record, Some(serde_json::from_str(record).ok()?))),
-        false => serde_json::from_str::<IgnoredAny>(record).ok().map(|_| (record, None)),
+/// Skips JSON's whitespace, which lacks the form feed of ASCII's.
+fn after_whitespace(mut text: &[u8]) -> &[u8] {
+    while let [b' ' | b'\t' | b'\r' | b'\n', rest @ ..] = text {
+        text = rest;
     }
+    text
 }
 
 /// Returns true for wrangler's remote and local forms of a key that does not exist.
@@ -428,15 +458,6 @@ fn other_format(name: &str) -> String {
     format!(
         "this looks like the format `{name}`: pass --format {name}, or choose a field with --value-field"
     )
-}
-
-fn decode<T: DeserializeOwned>(record: &str, store: &str) -> Result<T> {
-    serde_json::from_str(record).map_err(|error| {
-        format!(
-            "this is no record of {store}: {}",
-            error.to_string().split(" at line ").next().unwrap_or_default()
-        )
-    })
 }
 
 fn base64(text: &str) -> Result<Vec<u8>> {

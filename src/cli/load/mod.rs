@@ -13,6 +13,7 @@ mod duplicates;
 mod input;
 mod json;
 mod json_fields;
+mod json_source;
 mod number;
 mod quotes;
 mod rows;

@@ -1,10 +1,11 @@
 //! Files as they are published. A comment names the report against another product that suggested a case.
 
-use std::io::{Seek, Write};
+use std::io::{BufReader, Seek, Write};
 
 use clap::Parser;
 
 use super::input::parse;
+use super::json;
 use super::rows::{Layout, RECORD_BYTES_MAX, Row, Sink};
 use super::template::Template;
 
@@ -116,5 +117,40 @@ fn a_rejection_names_the_remedy() {
     ] {
         let problem = load(options, text).unwrap_err();
         assert!(problem.contains(expected), "{problem}");
+    }
+}
+
+/// A buffer of one byte holds no record, so the stream reads them all.
+#[test]
+fn json_gives_the_same_rows_and_errors_with_any_buffer() {
+    let read = |format: &str, text: &[u8], buffer| {
+        let options = Options::try_parse_from(["load", "--format", format]).unwrap();
+        let (text, mut lines) = (BufReader::with_capacity(buffer, text), Lines(Vec::new()));
+        let result = json::parse(text, options.layout.format.unwrap(), &options.layout, &mut lines);
+        (lines.0, result)
+    };
+    let records = [r#"{"key":"a","value":1}"#, "[\"é\",\n[2]]", r#" {"value":"]", "key":3}"#];
+    let encoded = [r#"{"key":"YQ==","value":"Yg==","flags":0}"#; 3].join(",\n");
+    for (format, text) in [
+        ("json", format!("[{}]", records.join(","))),
+        ("json", format!("[\r\n{}\r\n]\r\n", records.join(" ,\r\n"))),
+        ("jsonl", records.join("\n")),
+        ("etcd", format!(r#"{{"kvs":[{encoded}],"count":3}}"#)),
+        ("consul", format!("[{encoded}]")),
+        ("cloudflare", format!("[{}]", [records[0]; 3].join(","))),
+    ] {
+        let text = text.as_bytes();
+        let (rows, result) = read(format, text, 1);
+        assert_eq!((rows.len(), result), (3, Ok(())), "{format}");
+        for at in 0..text.len() {
+            let with = |bytes: &[u8]| [&text[..at], bytes, &text[at + 1..]].concat();
+            let changed = [&b""[..], b",", b"]", b"\n", b"\x0c", b"\xff", b"1"].map(with);
+            for text in changed.iter().map(Vec::as_slice).chain([&text[..at], text]) {
+                for buffer in [40, 1000] {
+                    let shown = text.escape_ascii();
+                    assert_eq!(read(format, text, buffer), read(format, text, 1), "{shown}");
+                }
+            }
+        }
     }
 }
