@@ -48,7 +48,7 @@ pub use export::{Digest, EXPORT_FORMAT, End, Line, PolicyLine, default_rules, ex
 pub use parts::{Entries, FORMAT, Manifest, Origin, ROWS_BYTES, Rows, pack};
 pub use prune::{Pruned, Retention, prune};
 pub use restore::{Restored, export_restored, restore};
-pub use source::{Keeper, PartStream, Source};
+pub use source::{Custodian, PartStream, Source};
 pub use stopped::{is_data_of_node, verify_stopped};
 pub use store::{Store, prefix_warning};
 pub use timeline::{Timeline, clusters, timelines};

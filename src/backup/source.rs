@@ -26,13 +26,13 @@ pub trait Source: Sync {
         None
     }
     /// Its help through interruptions; `None` for a remote node.
-    fn keeper(&self) -> Option<&dyn Keeper> {
+    fn custodian(&self) -> Option<&dyn Custodian> {
         None
     }
 }
 
 /// A node that keeps what its backup still needs.
-pub trait Keeper: Sync {
+pub trait Custodian: Sync {
     /// Keeps the log after an index.
     fn hold_log(&self, after: u64);
     /// The base that was saved last.

@@ -9,7 +9,7 @@ use kvdb_core::error::{Error, Result};
 
 use super::catalog::{Base, Range};
 use super::parts::{Manifest, Origin, Position, pack};
-use super::source::{Keeper, LogReader, Source};
+use super::source::{Custodian, LogReader, Source};
 use super::store::Store;
 use super::timeline::{Checked, Timeline, clusters};
 
@@ -105,7 +105,7 @@ impl<S: Source> Round<'_, S> {
     async fn attempt(&mut self, full: bool) -> Result<bool> {
         let mut timeline = self.current().await?;
         let copied = self.catch_up(&mut timeline).await?;
-        let is_claimed = self.source.keeper().is_some_and(Keeper::is_base_claimed);
+        let is_claimed = self.source.custodian().is_some_and(Custodian::is_base_claimed);
         let is_due = full || (has_long_log(&timeline) && !is_claimed);
         let checked = match copied {
             Ok(checked) if !is_due && !has_gap(&timeline) => checked,
@@ -205,7 +205,7 @@ impl<S: Source> Round<'_, S> {
     }
 
     fn hold_log(&self, timeline: &Timeline) {
-        self.source.keeper().inspect(|keeper| keeper.hold_log(timeline.last.index));
+        self.source.custodian().inspect(|custodian| custodian.hold_log(timeline.last.index));
     }
 
     async fn upload(&mut self, name: &str, bytes: Bytes) -> Result<()> {

@@ -3,7 +3,7 @@
 use clap::{Args, Parser, Subcommand};
 use kvdb_node::config::Options;
 
-use super::app::jobs::Job;
+use super::app::jobs::JobCommand;
 use super::app::logs::{self, Logs};
 use super::app::{AuthorCommand, Host, Pull, Push, Pushes, Secret};
 use super::backup::{Backup, Restore};
@@ -200,7 +200,7 @@ pub(super) enum ClientCommand {
     Locks(coordination::Selection),
     /// List, create, retry, cancel and pause the jobs of an app.
     #[command(subcommand)]
-    Job(Job),
+    Job(JobCommand),
     /// Set, list and remove the secrets of an app.
     #[command(subcommand)]
     Secret(Secret),
@@ -311,7 +311,8 @@ mod tests {
 
     /// Each command that does something shows how it is called.
     fn check_examples(command: &clap::Command) {
-        let commands = command.get_subcommands().filter(|own| own.get_name() != "help");
+        let commands =
+            command.get_subcommands().filter(|subcommand| subcommand.get_name() != "help");
         let commands: Vec<_> = commands.collect();
         if !commands.is_empty() {
             return commands.into_iter().for_each(check_examples);
@@ -360,8 +361,8 @@ mod tests {
         let mut cli = Cli::command();
         cli.build();
         let shows_url = |command: &clap::Command| {
-            let mut options = command.get_arguments().filter(|own| !own.is_hide_set());
-            options.any(|own| own.get_id() == "url")
+            let mut options = command.get_arguments().filter(|option| !option.is_hide_set());
+            options.any(|option| option.get_id() == "url")
         };
         assert!(shows_url(cli.find_subcommand("get").unwrap()));
         let cert = cli.find_subcommand("cert").unwrap();

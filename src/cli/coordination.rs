@@ -138,9 +138,9 @@ fn print_dead_letters(
         });
         let known = [
             job.failed_at.map(show),
-            job.attempts.map(|own| own.to_string()),
+            job.attempts.map(|attempts| attempts.to_string()),
             Some(payload),
-            job.error.map(|own| format!("{own:?}")),
+            job.error.map(|error| format!("{error:?}")),
         ];
         [job.id].into_iter().chain(known.map(Option::unwrap_or_default)).collect()
     });
@@ -214,8 +214,8 @@ impl Selection {
                     client.call_below(Method::GET, &[&self.bucket, "queues", name], &[]).await?
                 }
             };
-            let counts =
-                [fields.due, fields.delayed, fields.leased, fields.dead].map(|own| own.to_string());
+            let counts = [fields.due, fields.delayed, fields.leased, fields.dead]
+                .map(|count| count.to_string());
             let age = fields.oldest_due_age.map(|age| format!("{age:.0}s")).unwrap_or_default();
             rows.push(
                 [name.escape_debug().to_string()].into_iter().chain(counts).chain([age]).collect(),

@@ -71,7 +71,7 @@ impl Migrate {
             (Some(script), Some(prefix)) => (script, prefix.clone()),
         };
         let earlier = retry(async || client.migrations(bucket).await).await?;
-        let earlier = earlier.into_iter().find(|own| own.script == *script);
+        let earlier = earlier.into_iter().find(|migration| migration.script == *script);
         let start = Start { prefix: prefix.clone(), again: self.again, restore: None };
         if self.dry_run
             && let Err(error) =
@@ -79,23 +79,22 @@ impl Migrate {
         {
             note(&format!("warning: without --dry-run, this command would fail: {error}"));
         }
-        let earlier = earlier.filter(|own| own.prefix == prefix);
-        if let Some(own) = earlier
-            .as_ref()
-            .filter(|own| self.again && own.state != MigrationState::Done && own.migrated > 0)
-        {
+        let earlier = earlier.filter(|migration| migration.prefix == prefix);
+        if let Some(migration) = earlier.as_ref().filter(|migration| {
+            self.again && migration.state != MigrationState::Done && migration.migrated > 0
+        }) {
             note(&format!(
                 "warning: --again also repeats the {} keys of an unfinished run",
-                own.migrated
+                migration.migrated
             ));
         }
         let earlier = earlier.filter(|_| !self.again);
         if let Some(Migration { migrated, sha256, .. }) =
-            earlier.as_ref().filter(|own| own.state == MigrationState::Done)
+            earlier.as_ref().filter(|migration| migration.state == MigrationState::Done)
         {
             // Not every credential that may migrate may also list scripts.
             let scripts = client.scripts(bucket).await.unwrap_or_default();
-            if scripts.iter().any(|own| own.name == *script && own.sha256 != *sha256) {
+            if scripts.iter().any(|stored| stored.name == *script && stored.sha256 != *sha256) {
                 note(&format!(
                     "warning: `{script}` has changed since it ran, and its new code has not run"
                 ));
@@ -106,7 +105,7 @@ impl Migrate {
         }
         check_script(client, bucket, script).await?;
         if self.dry_run {
-            let cursor = earlier.map(|own| own.cursor).unwrap_or_default();
+            let cursor = earlier.map(|migration| migration.cursor).unwrap_or_default();
             return dry_run(client, bucket, script, TryMigration { prefix, cursor }).await;
         }
         let once = client.with_idempotency_key(Some(random_name()));
@@ -118,7 +117,7 @@ impl Migrate {
 /// Explains the usual reason for a missing script.
 async fn check_script(client: &Client, bucket: &str, script: &str) -> Result<()> {
     let scripts = retry(async || client.scripts(bucket).await).await?;
-    scripts.iter().find(|own| own.name == script).map(drop).ok_or_else(|| {
+    scripts.iter().find(|stored| stored.name == script).map(drop).ok_or_else(|| {
         CliError::Other(format!(
             "no such script: {script}. Upload it with `kvdb script put`, or push the app and write the path below scripts/ without the extension"
         ))

@@ -169,9 +169,9 @@ fn increase<'u>(before: &Usage, after: &'u Usage) -> Vec<([&'u str; 2], Counts)>
     let is_shown = |[rates @ .., held, connections, watches]: &Counts| {
         *rates != [0; RATES] || held + watches > 0 || *connections > IDLE_CONNECTIONS_MAX
     };
-    let mut sums: Vec<_> = sums.into_iter().filter(|(_, own)| is_shown(own)).collect();
-    sums.sort_by_key(|&(_, own @ [_, _, _, _, rejected, ..])| {
-        std::cmp::Reverse((rejected > 0, own))
+    let mut sums: Vec<_> = sums.into_iter().filter(|(_, figures)| is_shown(figures)).collect();
+    sums.sort_by_key(|&(_, figures @ [_, _, _, _, rejected, ..])| {
+        std::cmp::Reverse((rejected > 0, figures))
     });
     sums
 }
@@ -199,7 +199,7 @@ mod tests {
         let after =
             usage(&[(1, "a", 13), (2, "a", 2), (3, "a", 900), (1, "idle", 7), (1, "new", 6)]);
         let found: Vec<_> =
-            increase(&before, &after).iter().map(|(key, own)| (key[0], own[2])).collect();
+            increase(&before, &after).iter().map(|(key, figures)| (key[0], figures[2])).collect();
         assert_eq!(found, [("new", 6), ("a", 5)]);
         let mut holding = after;
         holding.rows[3].held_bytes = 9;

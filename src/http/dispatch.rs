@@ -38,12 +38,13 @@ pub(super) async fn dispatch(
     if endpoint.body.is_empty() && endpoint.may_write() && endpoint.others != Others::Passed {
         let in_body = endpoint.check_unused_body(head, &body.read().boxed().await?)?;
 
-        ignored
-            .add_misplaced(in_body, |name| endpoint.all_parameters().any(|own| own.name == name));
+        ignored.add_misplaced(in_body, |name| {
+            endpoint.all_parameters().any(|parameter| parameter.name == name)
+        });
     }
 
     if server.node.group().is_cut_off()
-        && endpoint.selected_by.iter().any(|own| own.name == WATCH.name)
+        && endpoint.selected_by.iter().any(|parameter| parameter.name == WATCH.name)
     {
         // This node has just ended its watches. Their clients must not wait here for a leader before they move.
         check_data(server)?;
@@ -90,7 +91,7 @@ fn check_head(server: &ServerState, head: &RequestHead, endpoint: &Endpoint) -> 
     if !endpoint.may_write() {
         return Ok(());
     }
-    if !endpoint.all_parameters().any(|own| own.name == IF_MATCH.name) {
+    if !endpoint.all_parameters().any(|parameter| parameter.name == IF_MATCH.name) {
         head.check_unconditional()?;
     }
     read_retention(head, server.idempotency_seconds)?;

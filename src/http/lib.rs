@@ -84,7 +84,9 @@ impl Service {
     /// The edge of a node.
     pub fn new(node: Node, config: &Config) -> Self {
         let all = Target::all_endpoints();
-        metrics::start_at_zero(all.map(|own| (own.metric, method_label(&own.method))));
+        metrics::start_at_zero(
+            all.map(|endpoint| (endpoint.metric, method_label(&endpoint.method))),
+        );
         metrics::observe_state_memory(config.state_memory_bytes());
         let watches_max = connections::watches_max(config.watches_max);
         Service(Arc::new(ServerState::new(node, config, watches_max, openapi::document)))
@@ -98,8 +100,8 @@ impl Service {
         shutdown: impl Future<Output = ()>,
     ) {
         let server = Arc::clone(&self.0);
-        let answer = move |request, origin| self.clone().respond(request, origin);
-        connections::serve(listener, tls, server.watches_max, answer, shutdown).await;
+        let handler = move |request, origin| self.clone().respond(request, origin);
+        connections::serve(listener, tls, server.watches_max, handler, shutdown).await;
         server.incoming.finished().await;
     }
 
@@ -179,15 +181,16 @@ async fn serve_api(
 ) -> Response {
     let known_route = route.as_ref().ok().copied();
     let endpoint = known_route.and_then(|route| route.select(head));
-    head.roles = endpoint.map_or(&[], |own| own.roles);
-    let audited = endpoint.and_then(|own| own.audit).filter(|_| head.origin.hops == 0);
+    head.roles = endpoint.map_or(&[], |endpoint| endpoint.roles);
+    let audited = endpoint.and_then(|endpoint| endpoint.audit).filter(|_| head.origin.hops == 0);
     // Before the request runs, since it may end its own credential.
     let audited = audited.map(|action| (action, server.identify(head)));
     let may_change = endpoint.is_some_and(Endpoint::may_write)
         || matches!(head.method, Method::PUT | Method::POST | Method::PATCH | Method::DELETE);
     let rate = count_rate(server, head, known_route, endpoint);
     let resolved = rate.map_or(Ok(()), |rate| rate.check()).and(route).and_then(|route| {
-        let endpoint = endpoint.filter(|own| head.method != Method::HEAD || !own.may_write());
+        let endpoint =
+            endpoint.filter(|endpoint| head.method != Method::HEAD || !endpoint.may_write());
         endpoint.ok_or_else(|| route.reject(&head.method))
     });
 

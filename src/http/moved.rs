@@ -43,7 +43,8 @@ pub(super) async fn forward(
     body: &mut Body,
     began: Instant,
 ) -> Option<Response> {
-    let bucket = target.bucket(head).filter(|own| server.node.group().unserved(own).is_some())?;
+    let bucket =
+        target.bucket(head).filter(|bucket| server.node.group().unserved(bucket).is_some())?;
     let response =
         forward_unserved(server, head, bucket, body, target.only_reads(head)).boxed().await?;
     let label = Label { metric: "moved", template: None };
@@ -61,11 +62,10 @@ async fn forward_unserved(
     is_read: bool,
 ) -> Option<Response> {
     server.node.services().moves.await_cutover(bucket).await;
-    let (id, placement) = server
-        .node
-        .group()
-        .unserved(bucket)
-        .filter(|(_, own)| own.forwarded_to().is_some() && !head.has_large_head())?;
+    let (id, placement) =
+        server.node.group().unserved(bucket).filter(|(_, placement)| {
+            placement.forwarded_to().is_some() && !head.has_large_head()
+        })?;
     metrics::count_moved_request(id.0);
     Some(relay(server, head, bucket, &placement, body, is_read).await.unwrap_or_else(|error| {
         let applied = ErrorCode::of(&error).applied();
@@ -92,7 +92,12 @@ async fn relay(
         return Err(moved);
     }
     let request = request_of(server, head)?;
-    let slot = head.origin.connection.as_ref().map(|own| own.open_another(bucket)).transpose()?;
+    let slot = head
+        .origin
+        .connection
+        .as_ref()
+        .map(|connection| connection.open_another(bucket))
+        .transpose()?;
     let node = server.node.clone();
     let mut stopping = async move { node.stopping().await }.boxed();
     let sending = server.node.relay().send(
@@ -143,10 +148,10 @@ async fn relay(
             // The client of such a stream resumes it at another node. Any other body would look complete if it ended early.
             let is_endless = headers
                 .get(CONTENT_TYPE)
-                .is_some_and(|own| own.as_bytes().starts_with(b"text/event-stream"))
+                .is_some_and(|media| media.as_bytes().starts_with(b"text/event-stream"))
                 || (is_read
                     && !headers.contains_key(CONTENT_LENGTH)
-                    && ["watch", "follow"].iter().any(|own| head.query.flag(own)));
+                    && ["watch", "follow"].iter().any(|flag| head.query.flag(flag)));
             let end = if is_endless { stopping } else { std::future::pending().boxed() };
             let pieces = until_silent(Body::new(response.into_body()), silence).take_until(end);
             Body::from_stream(pieces.inspect(move |_| _ = slot.is_some()))
@@ -202,10 +207,10 @@ fn request_of(server: &ServerState, head: &RequestHead) -> Result<Parts> {
         headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
         headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
     }
-    let own = if server.url.starts_with("https:") { "https" } else { "http" };
+    let own_scheme = if server.url.starts_with("https:") { "https" } else { "http" };
     let (trusted, peer) = (&server.trusted_proxies, &head.origin.remote_addr);
     let scheme = proxies::client_scheme(trusted, peer, &head.headers);
-    headers.insert("x-forwarded-proto", HeaderValue::from_static(scheme.unwrap_or(own)));
+    headers.insert("x-forwarded-proto", HeaderValue::from_static(scheme.unwrap_or(own_scheme)));
     headers.remove("x-forwarded-for");
     let client = proxies::client_address(trusted, peer, &head.headers)
         .map_or(peer.to_string(), |client| client.to_string());

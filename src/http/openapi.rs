@@ -31,17 +31,19 @@ fn build() -> Value {
             let same = route.endpoints.iter().filter(|other| other.method == endpoint.method);
             (
                 endpoint.method.as_str().to_lowercase(),
-                merged(same.map(|own| operation(own)).collect()),
+                merged(same.map(|endpoint| operation(endpoint)).collect()),
             )
         });
         (route.path, object(operations))
     });
-    let media = endpoints::all().flat_map(|own| own.body.iter().chain(own.returns)).chain(ERROR);
+    let media = endpoints::all()
+        .flat_map(|endpoint| endpoint.body.iter().chain(endpoint.returns))
+        .chain(ERROR);
     let schemas = media.flat_map(|media| [Some(media.schema), media.item]).flatten();
-    let parameters = parameters::ALL.iter().map(|own| {
-        let required = own.place == "path" || matches!(own.values, parameters::Values::RequiredText | parameters::Values::RequiredPattern(_) | parameters::Values::RequiredInteger(_) | parameters::Values::RequiredSeconds(_));
-        let schema = own.values.schema();
-        (own.id, json!({ "name": own.name, "in": own.place, "required": required, "description": own.about, "schema": schema }))
+    let parameters = parameters::ALL.iter().map(|parameter| {
+        let required = parameter.place == "path" || matches!(parameter.values, parameters::Values::RequiredText | parameters::Values::RequiredPattern(_) | parameters::Values::RequiredInteger(_) | parameters::Values::RequiredSeconds(_));
+        let schema = parameter.values.schema();
+        (parameter.id, json!({ "name": parameter.name, "in": parameter.place, "required": required, "description": parameter.about, "schema": schema }))
     });
     let headers = parameters::RESPONSE_HEADERS.iter().map(|(name, kind, about)| {
         (*name, json!({ "description": about, "schema": { "type": kind } }))
@@ -345,10 +347,13 @@ mod tests {
                 .collect();
             assert_eq!(names.len(), parameters.len(), "{call}: a parameter comes twice");
             assert!(parameters_in(&call).is_subset(&names), "{call}: {names:?}");
-            let answers = operation["responses"].as_object().unwrap();
-            assert!(answers.keys().any(|status| status < &"400".to_owned()), "{call}: no success");
+            let responses = operation["responses"].as_object().unwrap();
             assert!(
-                answers.keys().any(|status| status >= &"400".to_owned())
+                responses.keys().any(|status| status < &"400".to_owned()),
+                "{call}: no success"
+            );
+            assert!(
+                responses.keys().any(|status| status >= &"400".to_owned())
                     || ["get /livez", "get /metrics"].contains(&&*call)
             );
         }
@@ -365,8 +370,8 @@ mod tests {
             let status = code.status().as_u16().to_string();
             let named = operations(&document).iter().any(|(_, operation)| {
                 let variants = operation["x-variants"].as_array().into_iter().flatten();
-                variants.chain([operation]).any(|own| {
-                    let about = own["responses"][&status]["description"].as_str();
+                variants.chain([operation]).any(|variant| {
+                    let about = variant["responses"][&status]["description"].as_str();
                     about.is_some_and(|about| about.contains(&format!("`{code}`")))
                 })
             });
@@ -394,12 +399,12 @@ mod tests {
     #[test]
     fn every_answer_to_a_call_that_can_write_says_if_it_was_applied() {
         for (call, operation) in operations(&parsed()) {
-            let silent = |answer: &Value| answer["headers"].get("X-Kvdb-Applied").is_none();
+            let silent = |response: &Value| response["headers"].get("X-Kvdb-Applied").is_none();
             // The first variant: others of the same method may only read.
             let operation = operation.pointer("/x-variants/0").unwrap_or(&operation);
-            let answers = operation["responses"].as_object().unwrap();
+            let responses = operation["responses"].as_object().unwrap();
             let reads = call.starts_with("get ") && !call.ends_with("/scripts/{script}");
-            assert!(answers.values().all(|answer| silent(answer) == reads), "{call}");
+            assert!(responses.values().all(|response| silent(response) == reads), "{call}");
         }
     }
 }

@@ -71,13 +71,13 @@ async fn run(
 ) -> Outcome {
     let encoding = endpoint
         .as_ref()
-        .map_or(Encoding::Plain, |own| Encoding::of(head, own.limit.is_verbatim, stream));
+        .map_or(Encoding::Plain, |endpoint| Encoding::of(head, endpoint.limit.is_verbatim, stream));
     let mut body =
         RequestBody::new(head, std::mem::take(stream), encoding, server.admission.clone());
-    let is_read =
-        endpoint.as_ref().is_ok_and(|own| !own.may_write()) && head.method != http::Method::HEAD;
-    let endpoint = endpoint.and_then(|own| check_whole(head, own));
-    let mut outcome = match endpoint.and_then(|own| check_room(server, head, own)) {
+    let is_read = endpoint.as_ref().is_ok_and(|endpoint| !endpoint.may_write())
+        && head.method != http::Method::HEAD;
+    let endpoint = endpoint.and_then(|endpoint| check_whole(head, endpoint));
+    let mut outcome = match endpoint.and_then(|endpoint| check_room(server, head, endpoint)) {
         Ok(_) if encoding == Encoding::Unknown => Ok(unknown_encoding_response(head)),
         Ok(endpoint) => {
             body.limit_to(endpoint.limit, server.value_bytes_max);

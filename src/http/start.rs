@@ -102,10 +102,10 @@ impl Server {
     async fn explain_until<T>(&self, started: impl Future<Output = T>) -> Result<T> {
         let listener = TcpListener::from_std(SockRef::from(&self.listener).try_clone()?.into())?;
         let waiting = Error::NoLeader(WAITING.to_owned());
-        let answer = move |request, origin| connections::reject(request, origin, waiting.clone());
+        let handler = move |request, origin| connections::reject(request, origin, waiting.clone());
         // A graceful stop would close the queue of the shared socket, and wait for slow clients.
         let serving =
-            connections::serve(listener, self.tls.clone(), 0, answer, std::future::pending());
+            connections::serve(listener, self.tls.clone(), 0, handler, std::future::pending());
         tokio::select! {
             started = started => Ok(started),
             never = serving.then(|()| std::future::pending()) => never,

@@ -39,17 +39,17 @@ impl Target {
     pub(crate) fn label(&self) -> Label {
         let first = match self {
             Target::App(_) => return Label { metric: app::READ.metric, template: None },
-            Target::Api(route) => route.as_ref().ok().and_then(|own| own.endpoints.first()),
+            Target::Api(route) => route.as_ref().ok().and_then(|route| route.endpoints.first()),
         };
         Label {
-            metric: first.map_or("none", |own| own.metric),
-            template: first.map(|own| own.path),
+            metric: first.map_or("none", |endpoint| endpoint.metric),
+            template: first.map(|endpoint| endpoint.path),
         }
     }
 
     /// Returns false also for the GET of a script or an app, which may write.
     pub(crate) fn only_reads(&self, head: &RequestHead) -> bool {
-        matches!(self, Target::Api(Ok(route)) if route.select(head).is_some_and(|own| !own.may_write()))
+        matches!(self, Target::Api(Ok(route)) if route.select(head).is_some_and(|endpoint| !endpoint.may_write()))
     }
 
     /// Counts the client's connection for the request's bucket.
@@ -71,7 +71,7 @@ impl Target {
     /// The bucket that a client's request uses.
     pub(crate) fn bucket<'t>(&'t self, head: &'t RequestHead) -> Option<&'t BucketName> {
         let is_about_move = |route: &Route| {
-            route.endpoints.iter().any(|own| own.metric == endpoints::moves::METRIC)
+            route.endpoints.iter().any(|endpoint| endpoint.metric == endpoints::moves::METRIC)
         };
         match self {
             _ if head.origin.hops > 0 => None,
@@ -91,7 +91,8 @@ pub(crate) fn count_rate(
     endpoint: Option<&Endpoint>,
 ) -> Option<RateStatus> {
     let first = route.and_then(|route| route.endpoints.first());
-    if head.method == Method::OPTIONS || first.is_some_and(|own| own.runs == Runs::Probe) {
+    if head.method == Method::OPTIONS || first.is_some_and(|endpoint| endpoint.runs == Runs::Probe)
+    {
         return None;
     }
     match server.rates.count(head)? {

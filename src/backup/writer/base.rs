@@ -9,7 +9,7 @@ use kvdb_core::error::{Error, Result};
 use super::Round;
 use crate::catalog::Base;
 use crate::parts::{FORMAT_ENCRYPTED, Manifest, Origin, Part, Rows, seal, unpack};
-use crate::source::{Keeper, LogReader, PartStream, Source, next};
+use crate::source::{Custodian, LogReader, PartStream, Source, next};
 use crate::timeline::{Checked, Timeline};
 use crate::unfinished::Unfinished;
 
@@ -87,9 +87,9 @@ impl<S: Source> Round<'_, S> {
 
     /// Completes the base that this node began earlier, if it is still needed.
     pub(super) async fn continue_base(&mut self) -> Result<()> {
-        let Some(keeper) = self.source.keeper() else { return Ok(()) };
-        let Some(base) = keeper.unfinished() else {
-            keeper.forget();
+        let Some(custodian) = self.source.custodian() else { return Ok(()) };
+        let Some(base) = custodian.unfinished() else {
+            custodian.forget();
             return Ok(());
         };
         self.writer.known = None;
@@ -98,11 +98,11 @@ impl<S: Source> Round<'_, S> {
             && let last = timeline.last
             && self.copy_log(&mut timeline, last, u64::MAX).await? != Err(Origin::Fork)
         {
-            let parts = keeper.continue_rows(&base);
+            let parts = custodian.continue_rows(&base);
             return self.upload_base(&mut timeline, base, parts).await;
         }
         // Pruning deletes its parts. They may belong to a copy of this node's directory, too.
-        keeper.forget();
+        custodian.forget();
         Ok(())
     }
 
@@ -136,18 +136,18 @@ impl<S: Source> Round<'_, S> {
         base: Unfinished,
         parts: PartStream,
     ) -> Result<()> {
-        let (keeper, mut upload) = (self.source.keeper(), Upload { base, unsaved: None });
+        let (custodian, mut upload) = (self.source.custodian(), Upload { base, unsaved: None });
         let uploaded = self.upload_parts(timeline, &mut upload, parts).await;
         if uploaded.is_err() {
             self.save(&mut upload);
-            if keeper.and_then(|keeper| keeper.unfinished()).is_none() {
+            if custodian.and_then(|custodian| custodian.unfinished()).is_none() {
                 self.discard(timeline, &upload.base).await;
             }
         }
         uploaded?;
         let Unfinished { name, manifest, is_first, .. } = upload.base;
         self.writer.store.write(&Base::manifest_name(&name), seal(&manifest)?).await?;
-        keeper.inspect(|keeper| keeper.forget());
+        custodian.inspect(|custodian| custodian.forget());
         if manifest.origin == Some(Origin::Fork) {
             self.writer.forked_at = Some(Instant::now());
         }
@@ -167,9 +167,9 @@ impl<S: Source> Round<'_, S> {
         mut parts: PartStream,
     ) -> Result<()> {
         let (mut log_due, mut saved_at) = (Instant::now() + LOG_EVERY, Instant::now());
-        let keeper = self.source.keeper();
+        let custodian = self.source.custodian();
         // Rows that could not be read once will not be read later.
-        let forget = |_: &Error| keeper.into_iter().for_each(Keeper::forget);
+        let forget = |_: &Error| custodian.into_iter().for_each(Custodian::forget);
         while let Some(part) = next(&mut parts).await.inspect_err(forget)? {
             let stored = self.writer.store.keys.encrypt(part.clone())?;
             let (described, number) = (Part::of(&stored), upload.base.manifest.parts.len() + 1);
@@ -199,8 +199,8 @@ impl<S: Source> Round<'_, S> {
     async fn confirm_base(&self, timeline: &Timeline) -> Result<()> {
         let sender = self.source.state_sender();
         let source = sender.as_ref().unwrap_or(self.source);
-        // Without a keeper, a failure discards the whole base.
-        let can_wait = self.source.keeper().is_none();
+        // Without a custodian, a failure discards the whole base.
+        let can_wait = self.source.custodian().is_none();
         let deadline = Instant::now() + LEADER_WAIT;
         loop {
             match LogReader::open(source, timeline.last).await.map(drop) {
@@ -213,12 +213,12 @@ impl<S: Source> Round<'_, S> {
 
     /// Saves the progress. If that fails, as on a full disk, an interruption only costs more.
     fn save(&self, Upload { base, unsaved }: &mut Upload) {
-        if let Some(keeper) = self.source.keeper()
+        if let Some(custodian) = self.source.custodian()
             && let Some(part) = unsaved.take()
             && let Some((key, _)) = unpack::<Rows>(&part).ok().and_then(|mut rows| rows.0.pop())
         {
             base.last_key = key;
-            let _ = keeper.save(base);
+            let _ = custodian.save(base);
         }
     }
 

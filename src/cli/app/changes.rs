@@ -35,8 +35,9 @@ pub(super) struct Change<'c> {
 /// Lists the differences, scripts first.
 pub(super) fn compare<'c>(folder: &'c Folder, app: &'c AppInfo) -> Vec<Change<'c>> {
     let scripts =
-        app.scripts.iter().map(|(name, own)| (name.as_str(), own.sha256.as_str())).collect();
-    let files = app.files.iter().map(|(name, own)| (name.as_str(), own.sha256.as_str())).collect();
+        app.scripts.iter().map(|(name, script)| (name.as_str(), script.sha256.as_str())).collect();
+    let files =
+        app.files.iter().map(|(name, file)| (name.as_str(), file.sha256.as_str())).collect();
     let both: [(_, _, BTreeMap<_, _>); 2] =
         [(Kind::Script, &folder.scripts, scripts), (Kind::File, &folder.files, files)];
     let mut changes = Vec::new();
@@ -67,12 +68,12 @@ pub(super) fn describe<'c>(
         scripts: folder
             .scripts
             .iter()
-            .map(|(name, own)| (name.clone(), PushedScript::stored(&own.sha256)))
+            .map(|(name, script)| (name.clone(), PushedScript::stored(&script.sha256)))
             .collect(),
         files: folder
             .files
             .iter()
-            .map(|(path, own)| (path.clone(), PushedFile::stored(&own.sha256)))
+            .map(|(path, file)| (path.clone(), PushedFile::stored(&file.sha256)))
             .collect(),
         message: String::new(),
     };
@@ -90,9 +91,9 @@ pub(super) fn describe<'c>(
     // A type that was set through the API outlives an edit. Any other is this version's guess.
     for ((path, file), local) in push.files.iter_mut().zip(folder.files.values()) {
         file.content_type =
-            stored.files.get(path).map(|own| match is_guessed_type(path, &own.content_type) {
+            stored.files.get(path).map(|file| match is_guessed_type(path, &file.content_type) {
                 true => guess_type(path, &local.content),
-                false => own.content_type.clone(),
+                false => file.content_type.clone(),
             });
     }
     push

@@ -64,7 +64,7 @@ impl Check {
         let verdict = if warnings.is_empty() { "problems" } else { "errors" };
         fail_on(&problems)?;
         let paths: Vec<_> =
-            own(&folder.scripts).chain(&tests).map(|(_, local)| &*local.path).collect();
+            own_scripts(&folder.scripts).chain(&tests).map(|(_, local)| &*local.path).collect();
         if !self.no_types && !paths.is_empty() {
             check_types(&self.dir, &paths)?;
         }
@@ -97,7 +97,7 @@ pub(super) fn errors(folder: &Folder) -> Result<Vec<Problem>> {
     let in_sources = findings(&folder.scripts, |_, source| script::source_errors(source));
     let in_sources = in_sources
         .into_iter()
-        .map(|own| own.with_note("if the code is right, add a line `--!nolint`"));
+        .map(|finding| finding.with_note("if the code is right, add a line `--!nolint`"));
     Ok(config
         .into_iter()
         .chain(check_endpoints(folder))
@@ -194,9 +194,10 @@ pub(super) fn lint(
 
 /// Finds what may be meant, and so stops nothing.
 fn warnings(folder: &Folder) -> Vec<Problem> {
-    let patterns = folder.config.triggers.iter().filter(|(_, own)| own.prefix.contains(['*', '{']));
-    let patterns = patterns.map(|(name, own)| {
-        in_config(folder, &format!("trigger `{name}` may cover nothing: the prefix {:?} is literal text, and no pattern", own.prefix))
+    let patterns =
+        folder.config.triggers.iter().filter(|(_, trigger)| trigger.prefix.contains(['*', '{']));
+    let patterns = patterns.map(|(name, trigger)| {
+        in_config(folder, &format!("trigger `{name}` may cover nothing: the prefix {:?} is literal text, and no pattern", trigger.prefix))
     });
     likely_mistakes(&folder.scripts, &[]).into_iter().chain(patterns).collect()
 }
@@ -206,7 +207,7 @@ fn likely_mistakes(scripts: &BTreeMap<String, Local>, provided: &[&str]) -> Vec<
 }
 
 /// The scripts that are not third-party code.
-fn own(scripts: &BTreeMap<String, Local>) -> impl Iterator<Item = (&String, &Local)> {
+fn own_scripts(scripts: &BTreeMap<String, Local>) -> impl Iterator<Item = (&String, &Local)> {
     scripts.iter().filter(|(name, _)| !script::is_vendored(name))
 }
 
@@ -221,7 +222,7 @@ fn findings(
         };
         check(name, local.source()).into_iter().map(place).collect::<Vec<_>>()
     };
-    own(scripts).flat_map(of_script).collect()
+    own_scripts(scripts).flat_map(of_script).collect()
 }
 
 /// Prints the likely mistakes in an app's scripts. They stop nothing, because such a script may work.

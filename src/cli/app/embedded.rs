@@ -62,7 +62,7 @@ impl Embedded {
         raft: &Handle,
     ) -> Result<Self> {
         let admin_key = random_name();
-        let own = Options {
+        let overrides = Options {
             data: Some(data.to_owned()),
             peer_listen: Some("127.0.0.1:0".to_owned()),
             admin_key: admin_key.parse().ok(),
@@ -70,8 +70,8 @@ impl Embedded {
             state_memory_bytes: Some(STATE_MEMORY_BYTES),
             ..Options::default()
         };
-        let config =
-            Config::settle(options, own).map_err(|error| CliError::Usage(error.to_string()))?;
+        let config = Config::settle(options, overrides)
+            .map_err(|error| CliError::Usage(error.to_string()))?;
         let started = Server::open(config, None)
             .await?
             .start(raft.clone(), Environment { is_alone: true, ..environment })

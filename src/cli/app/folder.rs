@@ -75,8 +75,9 @@ impl Folder {
     /// Returns `None` for a folder without any part of an app.
     pub(super) fn read(dir: &Path) -> Result<Option<Self>, CliError> {
         for entry in std::fs::read_dir(dir).map_err(|error| about(dir, error))?.flatten() {
-            let is_meant =
-                |own: &&str| entry.file_name().eq_ignore_ascii_case(own) && !dir.join(own).exists();
+            let is_meant = |expected: &&str| {
+                entry.file_name().eq_ignore_ascii_case(expected) && !dir.join(expected).exists()
+            };
             if let Some(meant) = [CONFIG, SCRIPTS, PUBLIC, TESTS].into_iter().find(is_meant) {
                 return Err(about(&entry.path(), format!("rename it to {meant}")));
             }
@@ -155,7 +156,7 @@ impl Folder {
             let is_asset = entry
                 .path()
                 .extension()
-                .is_some_and(|end| ["js", "mjs", "css"].iter().any(|own| end == *own));
+                .is_some_and(|end| ["js", "mjs", "css"].iter().any(|extension| end == *extension));
             if is_hidden
                 && below == PUBLIC
                 && !name.starts_with(b".#")

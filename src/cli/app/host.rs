@@ -46,8 +46,8 @@ impl Host {
             Host::List { json: true } => client.hosts().await?.iter().try_for_each(print_json),
             Host::List { json: false } => {
                 let hosts = client.hosts().await?.into_iter();
-                let rows = hosts.map(|own| {
-                    vec![own.host, own.bucket.unwrap_or_else(|| "(deleted)".to_owned())]
+                let rows = hosts.map(|entry| {
+                    vec![entry.host, entry.bucket.unwrap_or_else(|| "(deleted)".to_owned())]
                 });
                 print_rows(&["host", "bucket"], &rows.collect::<Vec<_>>())
             }

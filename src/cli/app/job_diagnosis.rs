@@ -55,8 +55,10 @@ pub(super) async fn note_job(client: &Client, bucket: &str, job: &JobInfo) {
     let mut itself = JobQuery { prefix: Some(job.id.clone()), ..JobQuery::default() };
     if job.state == State::Queued
         && let Ok(listed) = client.jobs(bucket, &mut itself).await
-        && let Some(first) =
-            listed.into_iter().find(|own| own.id == job.id).and_then(|own| own.blocked_by)
+        && let Some(first) = listed
+            .into_iter()
+            .find(|listed_job| listed_job.id == job.id)
+            .and_then(|listed_job| listed_job.blocked_by)
         && let Ok(first) = client.job(bucket, &first).await
     {
         note(&format!("it waits for {}", describe(bucket, &first)));

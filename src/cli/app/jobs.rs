@@ -26,7 +26,7 @@ const SELECTORS: [&str; 3] = ["state", "prefix", "all"];
 type Result<T> = std::result::Result<T, CliError>;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Job {
+pub(crate) enum JobCommand {
     /// List the jobs of a bucket.
     #[command(
         after_help = "Examples:\n  kvdb job list shop --key S\n  kvdb job list shop --state failed --key S"
@@ -160,10 +160,10 @@ fn job_id(text: &str) -> std::result::Result<String, String> {
     JobId::parse(text).map(|id| id.to_string()).map_err(|error| error.to_string())
 }
 
-impl Job {
+impl JobCommand {
     pub(crate) async fn run(self, client: &Client) -> Result<()> {
         match self {
-            Job::List { bucket, state, prefix, json } => {
+            JobCommand::List { bucket, state, prefix, json } => {
                 let jobs = list(client, &bucket, JobQuery { state, prefix, cursor: None }).await?;
                 match json {
                     true => jobs.iter().try_for_each(print_json),
@@ -184,14 +184,14 @@ impl Job {
                 note_standstill(client, &bucket).await;
                 Ok(())
             }
-            Job::Show(Named { bucket, id }) => {
+            JobCommand::Show(Named { bucket, id }) => {
                 let job = client.job(&bucket, &id).await?;
                 print_json(&job)?;
                 note_job(client, &bucket, &job).await;
                 Ok(())
             }
-            Job::Runs(runs) => runs.print_job_runs(client).await,
-            Job::Put { named: Named { bucket, id }, json } => {
+            JobCommand::Runs(runs) => runs.print_job_runs(client).await,
+            JobCommand::Put { named: Named { bucket, id }, json } => {
                 let json = if json == "-" { read("-")? } else { json.into() };
                 let job = serde_json::from_slice(without_bom(&json)).map_err(|error| {
                     CliError::Usage(format!(
@@ -202,10 +202,12 @@ impl Job {
                 note_standstill(client, &bucket).await;
                 Ok(())
             }
-            Job::Cancel(cancel) => cancel.run(client).await,
-            Job::Run { bucket, id, .. } => run(client, &bucket, id).await,
-            Job::Status { bucket, json: true } => print_json(&client.scheduler(&bucket).await?),
-            Job::Status { bucket, json: false } => {
+            JobCommand::Cancel(cancel) => cancel.run(client).await,
+            JobCommand::Run { bucket, id, .. } => run(client, &bucket, id).await,
+            JobCommand::Status { bucket, json: true } => {
+                print_json(&client.scheduler(&bucket).await?)
+            }
+            JobCommand::Status { bucket, json: false } => {
                 let info = client.scheduler(&bucket).await?;
                 let state = standstill(&bucket, &info).unwrap_or_else(|| "running".to_owned());
                 let SchedulerInfo { jobs, failed, bytes, .. } = info;
@@ -219,10 +221,10 @@ impl Job {
                 note_queues(client, &bucket).await;
                 Ok(())
             }
-            Job::Pause(buckets) => {
+            JobCommand::Pause(buckets) => {
                 buckets.change(client, SchedulerChange { paused: true, ..Default::default() }).await
             }
-            Job::Resume { buckets, overdue } => {
+            JobCommand::Resume { buckets, overdue } => {
                 let overdue = overdue
                     .map(|overdue| if overdue == "run" { Overdue::Run } else { Overdue::Fail });
                 buckets.change(client, SchedulerChange { overdue, ..Default::default() }).await

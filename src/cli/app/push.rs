@@ -127,7 +127,7 @@ impl Push {
         let weight = |kind| if kind == Kind::Script { 2 } else { 1 };
         let sizes: Vec<_> = sent
             .filter_map(|change| {
-                change.local.map(|own| (own.content.len() * weight(change.kind), &own.path))
+                change.local.map(|local| (local.content.len() * weight(change.kind), &local.path))
             })
             .collect();
         let total: usize = sizes.iter().map(|(bytes, _)| bytes).sum();
@@ -141,7 +141,7 @@ impl Push {
             .iter()
             .filter(is_new_file)
             .flat_map(|change| change.local)
-            .map(|own| own.content.len())
+            .map(|local| local.content.len())
             .sum();
         let would_fit = !self.files_first && total - new <= TRANSACTION_BYTES_MAX;
         let remedy = if would_fit { "add --files-first" } else { "change fewer at once" };
@@ -168,7 +168,7 @@ impl Push {
         for change in changes {
             let (old, new) = (
                 change.download(client, &self.bucket).await?,
-                change.local.map(|own| &own.content[..]),
+                change.local.map(|local| &local.content[..]),
             );
             print_lines(diff(&change.path(), &old, new.unwrap_or_default()).as_bytes())?;
         }
@@ -296,7 +296,7 @@ fn index_risks(folder: &Folder, stored: &AppInfo, others: &[IndexInfo]) -> Vec<S
     let declared = &folder.config.indexes;
     let dropped = stored.config.indexes.keys().filter(|name| !declared.contains_key(*name));
     let replaced = others.iter().filter(|other| {
-        declared.get(&other.name).is_some_and(|own| !own.is_like(&other.definition))
+        declared.get(&other.name).is_some_and(|definition| !definition.is_like(&other.definition))
     });
     let replaced = replaced.map(|IndexInfo { name, definition, .. }| {
         format!("index `{name}` ({definition}) was created outside of the app, and is replaced")

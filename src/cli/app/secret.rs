@@ -82,15 +82,15 @@ async fn warn_of_endpoints(client: &Client, bucket: &str, name: &str, value: Opt
     let Ok(Some(app)) = client.app(bucket).await else { return };
     for (endpoint, config) in app.config.endpoints {
         let settings = Endpoint::from(config);
-        if !settings.secrets().is_ok_and(|names| names.iter().any(|own| own == name)) {
+        if !settings.secrets().is_ok_and(|names| names.iter().any(|secret| secret == name)) {
             continue;
         }
         let expand = |value| {
-            settings.expand(|own| {
-                Ok(if own == name {
+            settings.expand(|secret| {
+                Ok(if secret == name {
                     String::from_utf8_lossy(value).into()
                 } else {
-                    settings.placeholder(own)
+                    settings.placeholder(secret)
                 })
             })
         };

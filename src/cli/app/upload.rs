@@ -31,9 +31,12 @@ pub(super) async fn synchronize(
     if paths.is_empty() && version.is_some() {
         return Ok(paths);
     }
-    let is_large =
-        changes.iter().flat_map(|change| change.local).map(|own| own.content.len()).sum::<usize>()
-            > FILE_BYTES_MAX / 2;
+    let is_large = changes
+        .iter()
+        .flat_map(|change| change.local)
+        .map(|local| local.content.len())
+        .sum::<usize>()
+        > FILE_BYTES_MAX / 2;
     let (ahead, rest): (Vec<_>, Vec<_>) =
         changes.iter().partition(|change| is_large && change.kind == Kind::File);
     let mut upload = Upload::new(client, bucket, version, AppPush::from(&stored));

@@ -135,8 +135,8 @@ impl BenchBucket {
                 let mut connection = Connection::with_tls(&self.urls, first, headers, tls).await?;
                 for index in (loader..batches).step_by(LOADERS) {
                     let keys = index * batch..self.calls.keys.min((index + 1) * batch);
-                    let answer = self.transaction(keys, accounts);
-                    connection.call(&answer).await?.expect(200)?;
+                    let request = self.transaction(keys, accounts);
+                    connection.call(&request).await?.expect(200)?;
                 }
                 Ok::<(), String>(())
             })
@@ -177,8 +177,8 @@ impl BenchBucket {
 
     /// Describes the bucket and the nodes.
     pub(super) fn note(&self) -> String {
-        let own = if self.created { "a bucket of its own, " } else { "bucket " };
-        format!("{own}{}, at {}", self.name, self.urls.join(", "))
+        let label = if self.created { "a bucket of its own, " } else { "bucket " };
+        format!("{label}{}, at {}", self.name, self.urls.join(", "))
     }
 
     /// Checks the sum of all keys.
@@ -280,9 +280,9 @@ async fn nodes(client: &Client, nodes: Nodes, given: Vec<String>) -> Result<Vec<
 }
 
 /// The kind of the calls, the script to upload, and the expected sum.
-type Job = (CallKind, Option<(&'static str, &'static str)>, ExpectedSum);
+type BenchWork = (CallKind, Option<(&'static str, &'static str)>, ExpectedSum);
 
-fn work(bench: &Bench) -> Result<Job, CliError> {
+fn work(bench: &Bench) -> Result<BenchWork, CliError> {
     let Some(name) = bench.script.as_deref() else {
         let own_counters = bench.work == Work::Incr && bench.bucket.is_none();
         let sum = if own_counters { ExpectedSum::OnePerCall } else { ExpectedSum::Unknown };

@@ -214,7 +214,7 @@ fn fill_in(parts: &[FormPart], keys: u64, random: &mut Random, serial: u64, text
     for part in parts {
         // Writing to memory cannot fail.
         let _ = match part {
-            FormPart::Text(own) => text.write_str(own),
+            FormPart::Text(literal) => text.write_str(literal),
             FormPart::Number => write!(text, "{}", 1 + random.below(N_MAX)),
             FormPart::Serial => write!(text, "{serial}"),
             FormPart::Key => write!(text, "{PREFIX}{key:08}"),
@@ -248,17 +248,17 @@ impl RequestGenerator for ClientCalls {
         self.plain_request(work, request);
     }
 
-    fn check_response(&mut self, answer: &Response<'_>) -> Result<(), String> {
+    fn check_response(&mut self, response: &Response<'_>) -> Result<(), String> {
         if let Some(stages) = &self.calls.stages {
-            stages.lock().add(answer.header("server-timing").unwrap_or_default());
+            stages.lock().add(response.header("server-timing").unwrap_or_default());
         }
         // A script may answer with 201.
-        if !(200..300).contains(&answer.status) {
-            return answer.expect(200);
+        if !(200..300).contains(&response.status) {
+            return response.expect(200);
         }
         match self.length {
-            Some(length) if answer.body.len() != length => {
-                Err(format!("a value of {} bytes, not of {length}", answer.body.len()))
+            Some(length) if response.body.len() != length => {
+                Err(format!("a value of {} bytes, not of {length}", response.body.len()))
             }
             _ => Ok(()),
         }

@@ -74,11 +74,11 @@ fn drive(bucket: &BenchBucket, plans: &[Plan], in_flight: u64) -> Result<Report,
                 run_plan(bucket, plan, base, in_flight, |progress| record(all, thread, progress))
             }));
         }
-        let own = run_plan(bucket, first, 0, in_flight, |progress| {
+        let result = run_plan(bucket, first, 0, in_flight, |progress| {
             record(&all, 0, progress);
             line.show(&all.lock());
         });
-        let mut report = own?;
+        let mut report = result?;
         for thread in threads {
             report.merge(&thread.join().map_err(|_| "a thread has failed")??);
         }
@@ -110,8 +110,8 @@ fn run_plan(
 
 /// Records the progress of one thread.
 fn record(all: &Mutex<Vec<Progress>>, thread: usize, progress: Progress) {
-    if let Some(own) = all.lock().get_mut(thread) {
-        *own = progress;
+    if let Some(slot) = all.lock().get_mut(thread) {
+        *slot = progress;
     }
 }
 

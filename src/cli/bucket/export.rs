@@ -59,7 +59,7 @@ pub(crate) async fn export(client: &Client, bucket: &str, is_quarantined: bool) 
     let (mut response, progress, mut bytes) =
         (client.export(bucket, is_quarantined).await?, StatusLine::new(), 0);
     if is_quarantined
-        && client.status().await.is_ok_and(|own| own.applied_index < own.last_log_index)
+        && client.status().await.is_ok_and(|status| status.applied_index < status.last_log_index)
     {
         note(
             "warning: this node has not applied the end of its log, so the export may lack the last writes",
@@ -215,8 +215,8 @@ pub(crate) async fn fill(
         }
         digest.add(&text);
         room.before_line(text.len(), parsed.key.is_some() || parsed.key_base64.is_some()).await?;
-        if let Some(own) = parsed.policy {
-            policy = own;
+        if let Some(parsed_policy) = parsed.policy {
+            policy = parsed_policy;
         } else if let Some(info) = parsed.app {
             app = Some(ImportedApp::new(client, bucket, *info));
         } else if let (Some(app), Some(path)) = (&mut app, &parsed.file) {

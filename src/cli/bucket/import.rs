@@ -160,20 +160,20 @@ impl<'i> Import<'i> {
         };
         self.client.create_bucket(&closed).await?;
         attempt.is_created = true;
-        let own = self.client.with_key(&attempt.temporary_key);
+        let owner = self.client.with_key(&attempt.temporary_key);
         if self.is_disabled {
             let disable = PolicyChange { disabled: Some(true), ..PolicyChange::default() };
-            retry(async || own.change_bucket(self.bucket, &disable).await).await?;
+            retry(async || owner.change_bucket(self.bucket, &disable).await).await?;
         }
-        self.pass_revision(&own, attempt.source.1.unwrap_or(0)).await?;
-        let (exported, keys) = fill(&own, self.bucket, first, lines).await?;
+        self.pass_revision(&owner, attempt.source.1.unwrap_or(0)).await?;
+        let (exported, keys) = fill(&owner, self.bucket, first, lines).await?;
         attempt.keys = Some(keys);
         self.record(attempt);
         let change = PolicyChange {
             policy: self.final_policy(attempt, exported),
             ..PolicyChange::default()
         };
-        retry(async || own.change_bucket(self.bucket, &change).await).await?;
+        retry(async || owner.change_bucket(self.bucket, &change).await).await?;
         if let Some(quota) = change.policy.max_keys.filter(|quota| (1..keys).contains(quota)) {
             note(&format!(
                 "warning: the bucket has {keys} keys, more than its quota of {quota}, so it accepts no new keys"
@@ -183,11 +183,11 @@ impl<'i> Import<'i> {
     }
 
     /// Otherwise the copy would give out versions and fencing tokens that its source has used.
-    async fn pass_revision(&self, own: &Client, source: u64) -> Result<()> {
-        if retry(async || own.bucket(self.bucket).await).await?.revision >= source {
+    async fn pass_revision(&self, owner: &Client, source: u64) -> Result<()> {
+        if retry(async || owner.bucket(self.bucket).await).await?.revision >= source {
             return Ok(());
         }
-        Ok(retry(async || own.raise_revision(self.bucket, source).await).await?)
+        Ok(retry(async || owner.raise_revision(self.bucket, source).await).await?)
     }
 
     fn final_key<'k>(&'k self, attempt: &'k Attempt) -> &'k str {
@@ -245,8 +245,8 @@ impl<'i> Import<'i> {
     async fn clean_up(&self, attempt: &Attempt, message: &str) -> Result<bool> {
         let is_partial = self.has_secret(&attempt.temporary_key).await?;
         if is_partial {
-            let own = self.client.with_key(&attempt.temporary_key);
-            retry(async || own.delete_bucket(self.bucket).await).await?;
+            let owner = self.client.with_key(&attempt.temporary_key);
+            retry(async || owner.delete_bucket(self.bucket).await).await?;
             note(message);
             self.journal.iter().for_each(Journal::clear);
         }
@@ -254,20 +254,20 @@ impl<'i> Import<'i> {
     }
 
     async fn report(&self, attempt: &Attempt) -> Result<()> {
-        let own = self.client.with_key(self.final_key(attempt));
-        if self.is_disabled && retry(async || own.bucket(self.bucket).await).await?.disabled {
+        let owner = self.client.with_key(self.final_key(attempt));
+        if self.is_disabled && retry(async || owner.bucket(self.bucket).await).await?.disabled {
             note(&format!(
                 "the copy serves only its owner until you run `kvdb bucket change {} --enable` with its secret key",
                 self.bucket
             ));
         } else {
-            self.note_public_parts(&own).await?;
+            self.note_public_parts(&owner).await?;
         }
         self.print_result(attempt)
     }
 
-    async fn note_public_parts(&self, own: &Client) -> Result<()> {
-        let scripts = retry(async || own.scripts(self.bucket).await).await?;
+    async fn note_public_parts(&self, owner: &Client) -> Result<()> {
+        let scripts = retry(async || owner.scripts(self.bucket).await).await?;
         let public: Vec<_> = scripts
             .into_iter()
             .filter(|script| script.run_as == "owner")
@@ -279,14 +279,14 @@ impl<'i> Import<'i> {
                 public.join(", ")
             ));
         }
-        if retry(async || own.app(self.bucket).await)
+        if retry(async || owner.app(self.bucket).await)
             .await?
             .is_some_and(|app| app.config.main.is_some() || !app.files.is_empty())
         {
             note(&format!(
                 "warning: the bucket's app is public at {}, where its `main` runs as the owner on the copied data. If \
                  the bucket is a temporary copy, push another app, or delete it when you are done",
-                own.app_url(self.bucket)
+                owner.app_url(self.bucket)
             ));
         }
         Ok(())

@@ -53,7 +53,12 @@ impl<'a> ImportedApp<'a> {
 
     pub(crate) fn is_private(&self, script: &str) -> bool {
         self.info.scripts.contains_key(script)
-            && self.info.config.callable.get(script).is_none_or(|own| own.tokens.is_some())
+            && self
+                .info
+                .config
+                .callable
+                .get(script)
+                .is_none_or(|callable| callable.tokens.is_some())
     }
 
     pub(crate) async fn add_file(&mut self, path: &str, base64: &str) -> Result<(), CliError> {

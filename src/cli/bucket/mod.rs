@@ -342,10 +342,10 @@ async fn create(client: &Client, mut new: NewBucket, private: bool) -> Result<()
         false => print_line(id.as_bytes())?,
     }
     // Only the node knows what it has stored.
-    let own = client.with_key(new.secret_key.as_deref().unwrap_or_default());
+    let owner = client.with_key(new.secret_key.as_deref().unwrap_or_default());
     let closed = match new.secret_key {
         Some(_) => {
-            own.bucket(&id).await.ok().map(|info| [true, info.has_write_key, info.has_read_key])
+            owner.bucket(&id).await.ok().map(|info| [true, info.has_write_key, info.has_read_key])
         }
         None => Some([false, new.write_key.is_some(), new.read_key.is_some()]),
     };

@@ -19,7 +19,7 @@ pub struct IndexQuery(Vec<(&'static str, Vec<u8>)>);
 impl IndexQuery {
     /// Sets a parameter, or with `None` removes it.
     pub fn set(&mut self, name: &'static str, value: Option<impl Into<Vec<u8>>>) {
-        self.0.retain(|(own, _)| *own != name);
+        self.0.retain(|(existing, _)| *existing != name);
         self.0.extend(value.map(|value| (name, value.into())));
     }
 }

@@ -152,14 +152,14 @@ impl Client {
         if let Some(cursor) = cursor {
             path += &format!("&{}", paths::pair("cursor", cursor));
         }
-        let answer = self.transport.call(self.admin(Method::GET, &path)).await?;
-        if text(&answer.headers, paths::IGNORED).is_some() {
+        let response = self.transport.call(self.admin(Method::GET, &path)).await?;
+        if text(&response.headers, paths::IGNORED).is_some() {
             return Err(self
                 .transport
                 .malformed("the node cannot select open buckets: upgrade it first"));
         }
-        let cursor = text(&answer.headers, paths::CURSOR).map(str::to_owned);
-        Ok((answer.body, cursor))
+        let cursor = text(&response.headers, paths::CURSOR).map(str::to_owned);
+        Ok((response.body, cursor))
     }
 
     /// Returns the policy of a bucket, and how much the bucket holds.
@@ -198,7 +198,7 @@ impl Client {
             {
                 self.transport.call(as_admin).await.map(warnings)
             }
-            answer => answer.map(warnings),
+            result => result.map(warnings),
         }
     }
 
@@ -270,9 +270,9 @@ impl Client {
         options: &ListOptions,
     ) -> Result<(Bytes, Option<String>)> {
         let path = format!("{}?{}", paths::keys(bucket), options.query());
-        let answer = self.transport.call(self.request(Method::GET, &path)).await?;
-        let cursor = text(&answer.headers, paths::CURSOR).map(str::to_owned);
-        Ok((answer.body, cursor))
+        let response = self.transport.call(self.request(Method::GET, &path)).await?;
+        let cursor = text(&response.headers, paths::CURSOR).map(str::to_owned);
+        Ok((response.body, cursor))
     }
 
     /// Watches the keys with a prefix, from after a revision or from now.
@@ -319,8 +319,8 @@ impl Client {
         let path = format!("{}{query}", paths::script(bucket, name));
         let mut request = self.request(Method::PUT, &path).header(CONTENT_TYPE, media_type)?;
         request.body = source;
-        let answer = self.transport.call(request).await?;
-        Ok((String::from_utf8_lossy(&answer.body).into_owned(), warnings(&answer)))
+        let response = self.transport.call(request).await?;
+        Ok((String::from_utf8_lossy(&response.body).into_owned(), warnings(&response)))
     }
 
     /// Runs a script with arguments, and returns its answer with any status that the script chose. An error
@@ -399,8 +399,8 @@ impl Client {
     ) -> Result<(Bytes, bool)> {
         let script = paths::script(bucket, name);
         let path = format!("{script}?failures&{}", format.query());
-        let answer = self.transport.call(self.request(Method::GET, &path)).await?;
-        Ok((answer.body, text(&answer.headers, paths::TRUNCATED).is_none()))
+        let response = self.transport.call(self.request(Method::GET, &path)).await?;
+        Ok((response.body, text(&response.headers, paths::TRUNCATED).is_none()))
     }
 
     /// Makes a stored version of a script the current one, and returns its new version.
@@ -482,7 +482,7 @@ impl Client {
     pub async fn usage(&self, bucket: Option<&str>) -> Result<Usage> {
         let mut request = self.admin(
             Method::GET,
-            &bucket.map_or(paths::USAGE.to_owned(), |own| paths::in_bucket(own, "usage")),
+            &bucket.map_or(paths::USAGE.to_owned(), |bucket| paths::in_bucket(bucket, "usage")),
         );
         request.key = request.key.or(self.key.clone());
         self.transport.read_json(request).await

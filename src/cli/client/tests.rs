@@ -21,7 +21,7 @@ struct Server {
 
 type Scripted = (u16, Vec<(&'static str, String)>, &'static str);
 
-async fn server(answer: impl Fn(&str) -> Scripted + Send + Sync + 'static) -> Server {
+async fn server(respond: impl Fn(&str) -> Scripted + Send + Sync + 'static) -> Server {
     let seen = Arc::new(Mutex::new(Vec::new()));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -29,14 +29,18 @@ async fn server(answer: impl Fn(&str) -> Scripted + Send + Sync + 'static) -> Se
     tokio::spawn(async move {
         loop {
             let (stream, _) = listener.accept().await.unwrap();
-            exchange(stream, &log, &answer).await;
+            exchange(stream, &log, &respond).await;
         }
     });
     Server { url, seen }
 }
 
 /// Reads one request, records its method, path and credential, and answers it.
-async fn exchange(stream: TcpStream, log: &Mutex<Vec<String>>, answer: &impl Fn(&str) -> Scripted) {
+async fn exchange(
+    stream: TcpStream,
+    log: &Mutex<Vec<String>>,
+    respond: &impl Fn(&str) -> Scripted,
+) {
     let mut stream = BufReader::new(stream);
     let (mut head, mut length, mut key) = (String::new(), 0, "-".to_owned());
     stream.read_line(&mut head).await.unwrap();
@@ -54,7 +58,7 @@ async fn exchange(stream: TcpStream, log: &Mutex<Vec<String>>, answer: &impl Fn(
     let asked = head.trim().strip_suffix(" HTTP/1.1").unwrap();
     let (_, path) = asked.split_once(' ').unwrap();
     log.lock().push(format!("{asked} {key}"));
-    let (status, mut headers, body) = answer(path);
+    let (status, mut headers, body) = respond(path);
     if status == 200 && !path.starts_with("/proxy/") {
         headers.extend([("x-kvdb-revision", "1".to_owned()), ("x-kvdb-applied", "yes".to_owned())]);
     }
@@ -81,8 +85,8 @@ async fn a_redirect_to_the_leader_is_followed_without_the_key() {
     })
     .await;
     let args = [("a b".to_owned(), "1&2".to_owned())];
-    let answer = client(&follower).run_script("b", "s", &args).await.unwrap();
-    assert_eq!(answer.body, "ran");
+    let response = client(&follower).run_script("b", "s", &args).await.unwrap();
+    assert_eq!(response.body, "ran");
     assert_eq!(*follower.seen.lock(), ["POST /b/scripts/s Bearer k"]);
     assert_eq!(*leader.seen.lock(), ["POST /b/scripts/s?kvdb_ticket=n -"]);
 }
@@ -100,20 +104,20 @@ async fn redirect_or_error_status_of_a_script_is_its_answer() {
     .await;
     let go = client(&moved).run_script("b", "go", &[]).await.unwrap();
     assert_eq!(go.status, 307);
-    let own = client(&moved).run_script("b", "own", &[]).await.unwrap();
-    assert_eq!((own.status.as_u16(), &own.body[..]), (404, &b"mine"[..]));
+    let script_response = client(&moved).run_script("b", "own", &[]).await.unwrap();
+    assert_eq!((script_response.status.as_u16(), &script_response.body[..]), (404, &b"mine"[..]));
 }
 
 #[tokio::test]
 async fn number_of_redirects_is_limited() {
-    let own = Arc::new(Mutex::new(String::new()));
-    let target = own.clone();
+    let own_url = Arc::new(Mutex::new(String::new()));
+    let target = own_url.clone();
     let looping = server(move |_| {
         let location = target.lock().clone();
         (307, vec![("x-kvdb-applied", "no".to_owned()), ("location", location)], "")
     })
     .await;
-    *own.lock() = format!("{}/b/scripts/s", looping.url);
+    *own_url.lock() = format!("{}/b/scripts/s", looping.url);
     let error = client(&looping).run_script("b", "s", &[]).await.unwrap_err();
     assert!(matches!(error, ClientError::Refused { applied: Applied::No, .. }), "{error}");
     assert_eq!(looping.seen.lock().len(), REDIRECTS_MAX + 1);

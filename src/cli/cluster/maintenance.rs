@@ -27,7 +27,7 @@ pub(super) async fn compact(client: &Client, ignore_backup: bool) -> Result<(), 
         tokio::time::sleep(POLL).await;
         let (members, mut steps, mut silent) = (client.status().await?.members, Vec::new(), None);
         for member in &members {
-            match member.compaction.as_ref().filter(|own| own.index >= index) {
+            match member.compaction.as_ref().filter(|compaction| compaction.index >= index) {
                 Some(Compaction { failure: Some(why), .. }) => return Err(failed(member.id, why)),
                 Some(Compaction { step: None, .. }) => {}
                 Some(Compaction { step: Some(step), .. }) if member.alive == Some(true) => {
@@ -65,7 +65,7 @@ pub(super) async fn reset_time(client: &Client) -> Result<(), CliError> {
     while more {
         line.show(&format!("{} buckets are done", buckets.len()));
         let resets = client.reset_times().await?;
-        buckets.extend(resets.buckets.into_iter().map(|own| (own.bucket.clone(), own)));
+        buckets.extend(resets.buckets.into_iter().map(|reset| (reset.bucket.clone(), reset)));
         more = resets.more;
     }
     drop(line);
@@ -85,7 +85,7 @@ pub(super) async fn reset_time(client: &Client) -> Result<(), CliError> {
     note(
         "Keys, tokens, locks and delayed jobs that were written meanwhile keep their late deadlines. Keep this output: docs/guides/recovery.md shows how to find them by these times.",
     );
-    match buckets.values().all(|own| own.failure.is_none()) {
+    match buckets.values().all(|reset| reset.failure.is_none()) {
         true => Ok(()),
         false => Err(CliError::Other(
             "some buckets are still ahead: remove the cause, and run the command again".to_owned(),

@@ -22,7 +22,7 @@ pub(crate) async fn check(client: &Client) -> Result<(), CliError> {
         .health
         .iter()
         .flat_map(|health| &health.reasons)
-        .find(|own| own.kind == "quarantined")
+        .find(|problem| problem.kind == "quarantined")
     {
         return Err(CliError::Other(reason.message.clone()));
     }
@@ -90,10 +90,14 @@ fn results(status: &Status, is_silent: impl Fn(&MemberStatus) -> bool) -> String
 pub(crate) async fn resync(client: &Client) -> Result<(), CliError> {
     let mut status = client.renew_data().await?;
     let (began, line) = (Instant::now(), StatusLine::alone());
-    let own = |status: &Status| {
-        status.members.iter().find(|member| member.id == status.node_id).and_then(|own| own.data)
+    let own_data = |status: &Status| {
+        status
+            .members
+            .iter()
+            .find(|member| member.id == status.node_id)
+            .and_then(|member| member.data)
     };
-    while own(&status) == Some(DataState::Renewing) {
+    while own_data(&status) == Some(DataState::Renewing) {
         let seconds = began.elapsed().as_secs();
         let node = status.members.iter().find(|member| member.id == status.node_id);
         let task = node.and_then(|node| node.progress.first());

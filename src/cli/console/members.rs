@@ -47,7 +47,12 @@ impl Members {
     }
 
     pub(super) fn url_of(&self, id: u64) -> Option<String> {
-        self.known.lock().members.iter().find(|(own, _)| *own == id).map(|(_, url)| url.clone())
+        self.known
+            .lock()
+            .members
+            .iter()
+            .find(|(member_id, _)| *member_id == id)
+            .map(|(_, url)| url.clone())
     }
 
     pub(super) async fn follow(&self) {

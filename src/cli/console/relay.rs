@@ -74,13 +74,14 @@ pub(super) async fn relay(members: &Members, request: Request) -> Response {
 fn request_headers(headers: &HeaderMap) -> HeaderMap {
     rename(headers, |name| match name.strip_prefix(RELAYED) {
         Some(name) => Some(name.to_owned()),
-        None => (!OF_BROWSER.iter().any(|own| name.starts_with(own))).then(|| name.to_owned()),
+        None => (!OF_BROWSER.iter().any(|start| name.starts_with(start))).then(|| name.to_owned()),
     })
 }
 
 fn response_headers(headers: &HeaderMap) -> HeaderMap {
     rename(headers, |name| {
-        let prefix = if HARMLESS.iter().any(|own| name.starts_with(own)) { "" } else { RELAYED };
+        let prefix =
+            if HARMLESS.iter().any(|start| name.starts_with(start)) { "" } else { RELAYED };
         Some(format!("{prefix}{name}"))
     })
 }

@@ -107,8 +107,8 @@ async fn send(
         }
         let before = tally.answered;
         let refusal = match client.calls(bucket, calls.concat().into()).await {
-            Ok(answers) => {
-                let refusal = tally.print(&answers)?;
+            Ok(responses) => {
+                let refusal = tally.print(&responses)?;
                 calls = calls.get(tally.answered - before..).unwrap_or_default();
                 match refusal {
                     _ if calls.is_empty() => break,
@@ -143,8 +143,8 @@ async fn send(
 
 impl Tally {
     /// Prints and counts responses. If they end with calls that can be sent again, returns the reason: none from there on ran.
-    fn print(&mut self, answers: &[u8]) -> Result<Option<String>, CliError> {
-        let lines = answers.split_inclusive(|byte| *byte == b'\n');
+    fn print(&mut self, responses: &[u8]) -> Result<Option<String>, CliError> {
+        let lines = responses.split_inclusive(|byte| *byte == b'\n');
         let parsed: serde_json::Result<Vec<(BatchResponse, usize)>> =
             lines.map(|line| Ok((serde_json::from_slice(line)?, line.len()))).collect();
         let mut parsed = parsed.map_err(|error| {
@@ -162,7 +162,7 @@ impl Tally {
             self.waiting.pop_front();
         }
         match print_lines(
-            answers.get(..parsed.iter().map(|(_, bytes)| bytes).sum()).unwrap_or_default(),
+            responses.get(..parsed.iter().map(|(_, bytes)| bytes).sum()).unwrap_or_default(),
         ) {
             Err(CliError::Closed) => self.is_closed = true,
             printed => printed.map_err(|failure| self.stopped(failure))?,

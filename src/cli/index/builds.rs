@@ -62,7 +62,7 @@ pub(super) async fn wait(client: &Client, bucket: &str, mut index: IndexInfo) ->
             ));
             CliError::from(error)
         })?;
-        let same = all.into_iter().find(|own| own.version == index.version);
+        let same = all.into_iter().find(|candidate| candidate.version == index.version);
         index = same.ok_or_else(|| {
             CliError::Other(format!("index `{name}` was dropped or replaced during its build"))
         })?;

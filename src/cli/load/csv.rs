@@ -136,7 +136,7 @@ fn is_second_header(first: &[String], second: &[String], layout: &Layout) -> boo
 
 /// Finds the first record that has the key's column. Those above it must be titles, with fewer cells.
 fn find_start(opening: &[u8], layout: &Layout, sink: &mut dyn Sink) -> Result<Start, String> {
-    let delimiters = layout.delimiter.map_or(DELIMITERS.to_vec(), |own| vec![own]);
+    let delimiters = layout.delimiter.map_or(DELIMITERS.to_vec(), |delimiter| vec![delimiter]);
     let filled = |line: &[u8], delimiter| {
         split(line, delimiter).iter().filter(|cell| !cell.trim().is_empty()).count()
     };
@@ -280,9 +280,9 @@ impl<'l> Table<'l> {
         count: u64,
         sink: &mut dyn Sink,
     ) -> Result<(), String> {
-        let own: Option<Vec<&str>> =
+        let texts: Option<Vec<&str>> =
             self.columns.iter().map(|(index, _)| cells.get(*index).copied()).collect();
-        let own = own.ok_or_else(|| {
+        let texts = texts.ok_or_else(|| {
             format!(
                 "it has too few cells: {} of {}. If the last ones are optional, pass --columns",
                 cells.len(),
@@ -290,9 +290,9 @@ impl<'l> Table<'l> {
             )
         })?;
         let is_extra = |(index, cell): &(usize, &&str)| {
-            !cell.trim().is_empty() && self.columns.iter().all(|(own, _)| own != index)
+            !cell.trim().is_empty() && self.columns.iter().all(|(column, _)| column != index)
         };
-        if cells.len() > own.len()
+        if cells.len() > texts.len()
             && let Some((index, cell)) = cells.iter().enumerate().find(is_extra)
         {
             return Err(format!(
@@ -302,20 +302,20 @@ impl<'l> Table<'l> {
             ));
         }
         if !self.layout.no_header
-            && own
+            && texts
                 .iter()
                 .zip(&self.columns)
                 .all(|(cell, (_, name))| cell.trim_start_matches(BYTE_ORDER_MARK).trim() == name)
         {
             return Err("it repeats the header: remove it".to_owned());
         }
-        let cell = |index: usize| own.get(index).copied().unwrap_or_default();
+        let cell = |index: usize| texts.get(index).copied().unwrap_or_default();
         let key = match self.key {
             KeySource::Field(index) => check_key(cell(index)).map(|()| cell(index).into())?,
             KeySource::Template(template) => {
                 let names = self.columns.iter().map(|(_, name)| name.as_str()).collect();
                 let (key, mistyped) =
-                    template.key(count, &Cells { table: self, names, cells: &own })?;
+                    template.key(count, &Cells { table: self, names, cells: &texts })?;
                 mistyped.filter(|_| self.value.is_none()).inspect(|part| sink.mistyped(part));
                 key
             }
@@ -325,7 +325,7 @@ impl<'l> Table<'l> {
                 number::to_json(cell(index), self.layout)?.as_bytes().into()
             }
             Some(index) => cell(index).into(),
-            None => self.object(&own)?,
+            None => self.object(&texts)?,
         };
         sink.row(Row::new(line, key, value))
     }

@@ -57,7 +57,7 @@ impl<'de> Fields<'de> {
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&'de str> {
-        self.0.iter().rfind(|(own, _)| own == name).map(|(_, value)| *value)
+        self.0.iter().rfind(|(field, _)| field == name).map(|(_, value)| *value)
     }
 
     /// A name that occurs twice.

@@ -15,8 +15,8 @@ const DAY: u64 = 86_400;
 
 pub(super) fn length(text: &str) -> Result<u64, String> {
     Some(seconds(text)?)
-        .filter(|own| (1..=366 * DAY).contains(own))
-        .filter(|own| *own < DAY || own % DAY == 0)
+        .filter(|period| (1..=366 * DAY).contains(period))
+        .filter(|period| *period < DAY || period % DAY == 0)
         .ok_or_else(|| {
             "a period is 1s to 24h, or up to 366 whole days; for a monthly job, use 1d".to_owned()
         })

@@ -55,7 +55,7 @@ pub(super) async fn before_move(
             .bucket
             .as_ref()
             .filter(|_| matches!(phase, Phase::New(_)))
-            .map_or(0, |own| own.meta.counts.all_bytes());
+            .map_or(0, |bucket| bucket.meta.counts.all_bytes());
         check_room(
             &mover.target,
             mover.bucket,
@@ -139,7 +139,11 @@ fn check_target(bucket: &BucketStatus, source: &MoveStatus, target: &MoveStatus)
         ("--bucket-keys-max", bucket.meta.counts.keys),
         ("--bucket-bytes-max", bucket.meta.counts.bytes),
     ] {
-        if target.settings.limits.iter().any(|(own, max)| own == option && (1..used).contains(max))
+        if target
+            .settings
+            .limits
+            .iter()
+            .any(|(limit_option, max)| limit_option == option && (1..used).contains(max))
         {
             return fail(format!(
                 "the bucket exceeds the target's {option}: raise it to more than {used}"
@@ -154,15 +158,15 @@ fn warnings<'s>(
     source: &'s MoveStatus,
     target: &'s MoveStatus,
 ) -> impl Iterator<Item = String> + use<'s> {
-    let (own, other) = (&source.settings, &target.settings);
-    let is_lower = |own: u64, other: u64| other > 0 && (own == 0 || other < own);
-    let limits = own
+    let (of_source, other) = (&source.settings, &target.settings);
+    let is_lower = |at_source: u64, other: u64| other > 0 && (at_source == 0 || other < at_source);
+    let limits = of_source
         .limits
         .iter()
         .zip(&other.limits)
-        .filter(move |((_, own), (_, other))| is_lower(*own, *other));
+        .filter(move |((_, at_source), (_, other))| is_lower(*at_source, *other));
     let networks =
-        own.outbound_allow.iter().filter(|network| !other.outbound_allow.contains(network));
+        of_source.outbound_allow.iter().filter(|network| !other.outbound_allow.contains(network));
     let has_no_backup = source.backed_up_until.is_some() && target.backed_up_until.is_none();
     limits
         .map(|(_, (option, max))| format!("the target has a lower {option}: {max}"))
@@ -170,7 +174,9 @@ fn warnings<'s>(
             networks
                 .map(|network| format!("the target's --outbound-allow does not list {network}")),
         )
-        .chain((own.runs_jobs && !other.runs_jobs).then(|| "the target runs no jobs".to_owned()))
+        .chain(
+            (of_source.runs_jobs && !other.runs_jobs).then(|| "the target runs no jobs".to_owned()),
+        )
         .chain(has_no_backup.then(|| "the target has no --backup-to".to_owned()))
 }
 
@@ -222,8 +228,8 @@ mod tests {
         }
         assert!(check_target(&bucket, &cluster(0), &cluster(5)).is_ok());
         assert_eq!(
-            [(0, 5), (5, 0), (5, 5), (6, 5)].map(|(own, other)| warnings(
-                &cluster(own),
+            [(0, 5), (5, 0), (5, 5), (6, 5)].map(|(at_source, other)| warnings(
+                &cluster(at_source),
                 &cluster(other)
             )
             .count()),

@@ -74,18 +74,18 @@ impl Mover<'_> {
     /// Takes the steps of the current phase. Returns true after the last.
     async fn advance(&self, patience: &Patience, line: &ProgressLine) -> Result<bool> {
         let (phase, source, target) = self.read().await?;
-        let own = bucket_of(&source, self.bucket)?;
+        let original = bucket_of(&source, self.bucket)?;
         self.is_closing
-            .set(self.is_closing.get() || matches!(own.placement.state, State::Closed(_)));
+            .set(self.is_closing.get() || matches!(original.placement.state, State::Closed(_)));
         match phase {
             Phase::New(epoch) => {
                 let of = Move {
                     id: ClockAndRandom::default().seed(),
-                    source: (source.cluster.clone(), own.id, own.placement.epoch),
+                    source: (source.cluster.clone(), original.id, original.placement.epoch),
                     target: target.cluster,
                     destination: self.destination(None),
                 };
-                self.at_target(Step::Prepare { of, birth: own.birth.clone(), epoch }).await?;
+                self.at_target(Step::Prepare { of, birth: original.birth.clone(), epoch }).await?;
             }
             Phase::Outdated(of) => _ = self.at_target(Step::Discard(of)).await?,
             Phase::Discarded(of) => _ = self.at_source(Step::Reopen(of)).await?,
@@ -97,11 +97,13 @@ impl Mover<'_> {
                     patience,
                     line,
                 };
-                let closed = copy.run(own.clone()).await?;
+                let closed = copy.run(original.clone()).await?;
                 return self.confirm_opening(&closed, Some(of)).await.map(|()| true);
             }
-            Phase::Opened(of) => return self.confirm_opening(own, Some(of)).await.map(|()| true),
-            Phase::Done(of) => return self.confirm_opening(own, of).await.map(|()| true),
+            Phase::Opened(of) => {
+                return self.confirm_opening(original, Some(of)).await.map(|()| true);
+            }
+            Phase::Done(of) => return self.confirm_opening(original, of).await.map(|()| true),
         }
         Ok(false)
     }
@@ -148,7 +150,7 @@ impl Mover<'_> {
     pub(super) async fn settle(&self) -> Result<bool> {
         let attempt = async || {
             let (phase, source, _) = self.read().await?;
-            let own = bucket_of(&source, self.bucket)?;
+            let original = bucket_of(&source, self.bucket)?;
             match phase {
                 Phase::Copying(of) => {
                     self.at_target(Step::Discard(of.clone())).await?;
@@ -159,7 +161,7 @@ impl Mover<'_> {
                 Phase::Outdated(of) => _ = self.at_target(Step::Discard(of)).await?,
                 Phase::New(_) => {}
                 Phase::Opened(of) => {
-                    return self.confirm_opening(own, Some(of)).await.map(|()| true);
+                    return self.confirm_opening(original, Some(of)).await.map(|()| true);
                 }
                 Phase::Done(_) => return Ok(true),
             }

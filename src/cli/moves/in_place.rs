@@ -88,7 +88,7 @@ pub(crate) struct InPlace<'p> {
     /// The revision that an interrupted restore has begun to replace.
     replaced: Option<u64>,
     /// The bucket before this command.
-    own: BucketStatus,
+    current: BucketStatus,
 }
 
 impl<'p> InPlace<'p> {
@@ -99,12 +99,12 @@ impl<'p> InPlace<'p> {
         arguments: Arguments,
     ) -> Result<Self> {
         let status = client.move_status(bucket).await?;
-        let own = status.bucket.ok_or_else(|| {
+        let current = status.bucket.ok_or_else(|| {
             CliError::Other(format!(
                 "the cluster has no bucket `{bucket}`: omit --in-place to create it"
             ))
         })?;
-        let replaced = match &own.placement.state {
+        let replaced = match &current.placement.state {
             State::Serving => None,
             State::Restoring(restore, _) => Some(restore.replaced_revision),
             other => {
@@ -124,7 +124,7 @@ impl<'p> InPlace<'p> {
             cluster: status.cluster,
             cluster_version: status.version,
             replaced,
-            own,
+            current,
         })
     }
 
@@ -135,7 +135,7 @@ impl<'p> InPlace<'p> {
 
     /// The point of that restore, if it has recorded one.
     pub(crate) fn unfinished(&self) -> Option<Point> {
-        self.own.placement.restore_point()
+        self.current.placement.restore_point()
     }
 
     /// The command that restores a revision from the same store.
@@ -159,9 +159,9 @@ impl<'p> InPlace<'p> {
     /// Fails if the backup has an earlier bucket of the same name.
     pub(crate) fn check_origin(&self, saved: &Saved, cluster: &str) -> Result<()> {
         let here = || Birth { cluster: cluster.to_owned(), bucket: saved.id };
-        let (birth, own) =
-            (saved.meta.placement().birth.clone().unwrap_or_else(here), &self.own.birth);
-        if birth == *own || (cluster != self.cluster && birth.cluster != own.cluster) {
+        let (birth, own_birth) =
+            (saved.meta.placement().birth.clone().unwrap_or_else(here), &self.current.birth);
+        if birth == *own_birth || (cluster != self.cluster && birth.cluster != own_birth.cluster) {
             return Ok(());
         }
         let remedy =
@@ -174,18 +174,19 @@ impl<'p> InPlace<'p> {
 
     /// Fails if the saved rows may have a form that the cluster's nodes do not know. They are copied as they are.
     pub(crate) fn check_version(&self, saved: &Saved) -> Result<()> {
-        let (needed, own) = (store::cluster_version(&*saved.view)?, self.cluster_version);
-        if needed <= own {
+        let (needed, own_version) = (store::cluster_version(&*saved.view)?, self.cluster_version);
+        if needed <= own_version {
             return Ok(());
         }
         Err(CliError::Other(format!(
-            "the backup has cluster version {needed}, and this cluster {own}: upgrade it and run `kvdb cluster version --raise`, or restore with --as"
+            "the backup has cluster version {needed}, and this cluster {own_version}: upgrade it and run `kvdb cluster version --raise`, or restore with --as"
         )))
     }
 
     /// Fails unless the disks have room for the bucket's growth. A restore that has begun must be able to end.
     pub(crate) async fn check_room(&self, saved: &Saved) -> Result<()> {
-        let growth = saved.meta.counts.all_bytes().saturating_sub(self.own.meta.counts.all_bytes());
+        let growth =
+            saved.meta.counts.all_bytes().saturating_sub(self.current.meta.counts.all_bytes());
         if self.is_resumed() { Ok(()) } else { check_room(self.client, self.bucket, growth).await }
     }
 
@@ -196,7 +197,7 @@ impl<'p> InPlace<'p> {
         let (revision, keys) = (saved.meta.revision, saved.meta.counts.keys);
         if self.backup_to.is_none()
             && !self.is_resumed()
-            && saved.meta.digest != self.own.meta.digest
+            && saved.meta.digest != self.current.meta.digest
         {
             let remedy =
                 format!("first run `{}`, unless you have just done so", self.backup_command());
@@ -272,7 +273,7 @@ impl Restoring<'_> {
     async fn attempt(&self) -> Result<()> {
         let (InPlace { client, bucket, .. }, id, line) = (self.of, self.id, ProgressLine::new());
         let mut status = bucket_of(&client.move_status(bucket).await?, bucket)?.clone();
-        if status.id != self.of.own.id {
+        if status.id != self.of.current.id {
             return Err(CliError::Other(format!(
                 "`{bucket}` was deleted meanwhile, and is now another bucket"
             )));

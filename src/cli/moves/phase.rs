@@ -34,13 +34,13 @@ fn copy_at_target<'t>(
     target: &'t MoveStatus,
 ) -> Result<Option<&'t Placement>> {
     let fail = |text: String| Err(CliError::Other(text));
-    let own = bucket_of(source, name)?;
+    let original = bucket_of(source, name)?;
     if source.cluster == target.cluster {
         return fail("--to names the cluster that has the bucket".to_owned());
     }
-    let copy = target.bucket.as_ref().map(|copy| (&copy.placement, copy.birth == own.birth));
+    let copy = target.bucket.as_ref().map(|copy| (&copy.placement, copy.birth == original.birth));
     // After a restore of the target, or with the target of an earlier attempt, the source may have the only complete copy.
-    if let State::Moved(of) = &own.placement.state
+    if let State::Moved(of) = &original.placement.state
         && !matches!(copy, Some((copy, true)) if copy.is_serving() || copy.has_opened(of) == Some(true))
     {
         return fail("the bucket has moved, but this target does not have it. Check --to. If it has moved on, pass its current cluster. If it no longer exists in any cluster, --finish --force deletes the source's copy, and --abort --force reopens it".to_owned());
@@ -57,10 +57,10 @@ fn copy_at_target<'t>(
 impl Phase {
     pub(super) fn of(name: &str, source: &MoveStatus, target: &MoveStatus) -> Result<Self> {
         let fail = |text: String| Err(CliError::Other(text));
-        let own = bucket_of(source, name)?;
+        let original = bucket_of(source, name)?;
         let copy = copy_at_target(name, source, target)?;
-        let epoch = (source.cluster.clone(), own.id, own.placement.epoch);
-        Ok(match (&own.placement.state, copy.map(|copy| &copy.state)) {
+        let epoch = (source.cluster.clone(), original.id, original.placement.epoch);
+        Ok(match (&original.placement.state, copy.map(|copy| &copy.state)) {
             (State::Serving, None | Some(State::Away | State::Moved(_))) => {
                 Phase::New(copy.map(|copy| copy.epoch))
             }
@@ -99,7 +99,7 @@ impl Phase {
             (State::Moved(of), Some(_)) => Phase::Done(Some(of.clone())),
             (State::Away, Some(State::Serving)) => Phase::Done(None),
             (state, _) => {
-                let to = own
+                let to = original
                     .placement
                     .destination
                     .as_ref()

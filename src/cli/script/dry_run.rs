@@ -230,12 +230,12 @@ fn remarks(ran: &DryRun, writes: &[Entry], expiries: &[Option<u64>]) -> Vec<Stri
         ran.unkept_modules.iter().map(|module| format!("every call evaluates the module {module}")),
     );
     // The run's total time includes starting a VM and compiling, which no line explains.
-    let micros = ran.lines.iter().map(|own| own.micros).fold(0, u64::saturating_add);
+    let micros = ran.lines.iter().map(|cost| cost.micros).fold(0, u64::saturating_add);
     let is_slow = ran.cost.fuel >= SLOW_STEPS || micros >= SLOW_MICROS;
-    remarks.extend(ran.lines.iter().take(if is_slow { LINES_SHOWN } else { 0 }).map(|own| {
+    remarks.extend(ran.lines.iter().take(if is_slow { LINES_SHOWN } else { 0 }).map(|cost| {
         format!(
             "{}:{} took {} µs: {} steps, {} reads, {} writes",
-            own.script, own.line, own.micros, own.fuel, own.reads, own.writes
+            cost.script, cost.line, cost.micros, cost.fuel, cost.reads, cost.writes
         )
     }));
     if micros >= SLOW_MICROS {

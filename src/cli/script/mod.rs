@@ -215,7 +215,7 @@ impl Run {
         let Named { bucket, name } = &self.script;
         let client = self.once.client(client);
         let args = parse(&self.args)?;
-        let answer = match &self.body {
+        let response = match &self.body {
             None => client.run_script(bucket, name, &args).await?,
             Some(file) => {
                 check_names(&args)?;
@@ -223,21 +223,21 @@ impl Run {
                 client.run_script_with_body(bucket, name, &args, body).await?
             }
         };
-        if let Some(count) = answer.headers.get(REFUSED_WRITES) {
+        if let Some(count) = response.headers.get(REFUSED_WRITES) {
             let count = count.to_str().unwrap_or_default();
             note(&format!(
                 "writes that the script was refused: {count}; see `kvdb script failures {bucket} {name}`"
             ));
         }
-        print_response(&answer)
+        print_response(&response)
     }
 }
 
-fn print_response(answer: &Response) -> Result<ExitCode> {
-    print_value(&answer.body)?;
-    if answer.status.as_u16() >= 400 {
-        note(&format!("the script answered {}", answer.status));
-        if answer
+fn print_response(response: &Response) -> Result<ExitCode> {
+    print_value(&response.body)?;
+    if response.status.as_u16() >= 400 {
+        note(&format!("the script answered {}", response.status));
+        if response
             .headers
             .get(kvdb_core::api::paths::APPLIED)
             .is_some_and(|applied| applied == "unknown")
@@ -247,14 +247,14 @@ fn print_response(answer: &Response) -> Result<ExitCode> {
         }
         return Ok(ExitCode::from(1));
     }
-    if answer.headers.get(kvdb_core::api::paths::APPLIED).is_some_and(|applied| applied == "no")
-        && answer.status.is_success()
+    if response.headers.get(kvdb_core::api::paths::APPLIED).is_some_and(|applied| applied == "no")
+        && response.status.is_success()
     {
         note("the script asked for an error status after its output, so nothing was written");
         return Ok(ExitCode::from(1));
     }
-    if let Some(location) = answer.headers.get(http::header::LOCATION) {
-        note(&format!("{}: {}", answer.status, location.to_str().unwrap_or_default()));
+    if let Some(location) = response.headers.get(http::header::LOCATION) {
+        note(&format!("{}: {}", response.status, location.to_str().unwrap_or_default()));
     }
     Ok(ExitCode::SUCCESS)
 }

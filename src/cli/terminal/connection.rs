@@ -70,5 +70,5 @@ impl Connection {
 /// inherit them.
 pub(crate) fn no_connection() -> Vec<Arg> {
     let connection = Connection::augment_args(clap::Command::new("server"));
-    connection.get_arguments().map(|own| own.clone().global(false).hide(true)).collect()
+    connection.get_arguments().map(|argument| argument.clone().global(false).hide(true)).collect()
 }

@@ -21,7 +21,7 @@ pub(crate) fn lifetime(text: &str) -> Result<f64, String> {
     let seconds =
         text.parse().ok().or_else(|| Some(humantime::parse_duration(text).ok()?.as_secs_f64()));
     seconds
-        .filter(|own: &f64| own.is_finite() && own.is_sign_positive())
+        .filter(|number: &f64| number.is_finite() && number.is_sign_positive())
         .ok_or_else(|| "write seconds, or a duration such as 90s, 500ms, 12h or 7d".to_owned())
 }
 

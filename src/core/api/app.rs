@@ -86,12 +86,12 @@ impl From<&AppInfo> for AppPush {
             scripts: app
                 .scripts
                 .iter()
-                .map(|(name, own)| (name.clone(), PushedScript::stored(&own.sha256)))
+                .map(|(name, script)| (name.clone(), PushedScript::stored(&script.sha256)))
                 .collect(),
             files: app
                 .files
                 .iter()
-                .map(|(path, own)| (path.clone(), PushedFile::stored(&own.sha256)))
+                .map(|(path, file)| (path.clone(), PushedFile::stored(&file.sha256)))
                 .collect(),
             message: app.message.clone(),
         }

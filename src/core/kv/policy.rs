@@ -347,7 +347,7 @@ impl Credential {
 
     /// Compares it with a secret in constant time.
     pub fn is(&self, secret: &str) -> bool {
-        self.0.as_ref().is_some_and(|own| own.as_bytes().ct_eq(secret.as_bytes()).into())
+        self.0.as_ref().is_some_and(|stored| stored.as_bytes().ct_eq(secret.as_bytes()).into())
     }
 }
 

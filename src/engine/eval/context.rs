@@ -144,13 +144,13 @@ impl Context<'_> {
         let mut effect = None;
         let mut step = StepResult::Skipped;
         let mut result = match ran {
-            Ok(Ran::Responded(answer)) => Ok(answer),
-            Ok(Ran::WithEffect(answer, own)) => {
-                effect = Some(own);
-                Ok(answer)
+            Ok(Ran::Responded(response)) => Ok(response),
+            Ok(Ran::WithEffect(response, new_effect)) => {
+                effect = Some(new_effect);
+                Ok(response)
             }
-            Ok(Ran::Step(own)) => {
-                step = own;
+            Ok(Ran::Step(new_step)) => {
+                step = new_step;
                 Ok(Response::text(""))
             }
             Ok(Ran::Suspended(work)) => {
@@ -183,17 +183,18 @@ impl Context<'_> {
         let effect = effect.or((!writes.is_empty() || saw_expiry).then_some(Effect::Write(writes)));
         let output = match effect {
             Some(effect) => {
-                let result = result.map(|answer| Response {
+                let result = result.map(|response| Response {
                     revision,
-                    committed: answer.committed || (answer.asked_status() >= 400 && has_own_writes),
-                    ..answer
+                    committed: response.committed
+                        || (response.asked_status() >= 400 && has_own_writes),
+                    ..response
                 });
                 let command = self.command(&overlay, now, Some(replaced), effect);
                 Output::Wrote(Written { command, delta }, result)
             }
-            None => Output::Read(result.map(|answer| match answer.idempotency_replayed {
-                true => answer,
-                false => Response { revision: read_revision, ..answer },
+            None => Output::Read(result.map(|response| match response.idempotency_replayed {
+                true => response,
+                false => Response { revision: read_revision, ..response },
             })),
         };
         Evaluation { step, ..Evaluation::new(overlay, output) }

@@ -29,11 +29,11 @@ pub(super) fn create_bucket(
     let Finished { overlay, writes: directory, delta, .. } = txn.finish();
     let refused = |error| Err(Failure { error, revision: None });
     match rows {
-        Ok(Created::Earlier(answer)) => Evaluation::new(overlay, Output::Read(Ok(answer))),
-        Ok(Created::Now(rows, answer)) => {
+        Ok(Created::Earlier(response)) => Evaluation::new(overlay, Output::Read(Ok(response))),
+        Ok(Created::Now(rows, response)) => {
             let effect = Effect::CreateBucket { name: name.clone(), rows, directory };
             let command = cx.command(&overlay, now, None, effect);
-            Evaluation::new(overlay, Output::Wrote(Written { command, delta }, Ok(answer)))
+            Evaluation::new(overlay, Output::Wrote(Written { command, delta }, Ok(response)))
         }
         Err(error) if lapsed => {
             let command = cx.command(&overlay, now, None, Effect::Write(Vec::new()));
@@ -52,17 +52,17 @@ fn creation(
     patch: &PolicyPatch,
     txn: &mut Transaction,
 ) -> Result<Created> {
-    if let Some(answer) = retry::look_up(cx, txn)?.replay()? {
-        return Ok(Created::Earlier(answer));
+    if let Some(response) = retry::look_up(cx, txn)?.replay()? {
+        return Ok(Created::Earlier(response));
     }
     if txn.row(&Row::bucket(name))?.is_some() {
         return Err(Error::Conflict(format!("the bucket `{name}` exists already")));
     }
     let policy = patch.create()?.encode()?.into();
     let rows = vec![Write { row: Row::policy(), value: Some(policy) }];
-    let answer = Response { status: 201, ..Response::text(name.to_string()) };
-    retry::record(cx, txn, &answer, None)?;
-    Ok(Created::Now(rows, answer))
+    let response = Response { status: 201, ..Response::text(name.to_string()) };
+    retry::record(cx, txn, &response, None)?;
+    Ok(Created::Now(rows, response))
 }
 
 /// Deletes the request's bucket. The response is recorded in the directory, which outlives it.
@@ -75,15 +75,15 @@ pub(super) fn delete_bucket(
     if let Some(key) = &key {
         Operation::DeleteBucket.check_authority(&grant(txn, credential)?)?;
         // This bucket may be a later one with the name of the bucket that the first attempt deleted.
-        if let Some(answer) = idempotency::find_deletion_response(txn, key)?.replay()? {
-            return Ok(Ran::Responded(answer));
+        if let Some(response) = idempotency::find_deletion_response(txn, key)?.replay()? {
+            return Ok(Ran::Responded(response));
         }
     }
-    let answer = Response {
+    let response = Response {
         revision: txn.revision(),
         ..Operation::DeleteBucket.run(txn, credential, cx.request.seed)?
     };
-    let record = |key| idempotency::record_rows(&key, &answer, txn.now(), &cx.limits.idempotency);
+    let record = |key| idempotency::record_rows(&key, &response, txn.now(), &cx.limits.idempotency);
     let directory = key.map(record).transpose()?.unwrap_or_default();
-    Ok(Ran::WithEffect(answer, Effect::DeleteBucket { directory }))
+    Ok(Ran::WithEffect(response, Effect::DeleteBucket { directory }))
 }

@@ -12,14 +12,14 @@ pub fn is_node_failure(error: &Error) -> bool {
 }
 
 /// Fails unless a script that has no caller has completed.
-pub(super) fn check_status(answer: &Response) -> Result<()> {
-    if answer.is_completed() {
+pub(super) fn check_status(response: &Response) -> Result<()> {
+    if response.is_completed() {
         return Ok(());
     }
     let output =
-        String::from_utf8_lossy(answer.body.get(..OUTPUT_QUOTED_MAX).unwrap_or(&answer.body));
+        String::from_utf8_lossy(response.body.get(..OUTPUT_QUOTED_MAX).unwrap_or(&response.body));
     Err(Error::Script {
-        message: format!("the script ended with status {} {}", answer.asked_status(), output)
+        message: format!("the script ended with status {} {}", response.asked_status(), output)
             .trim_end()
             .to_owned(),
         traceback: None,

@@ -72,8 +72,8 @@ pub fn prepare_migration(
 }
 
 /// Fails unless the call has migrated its key, which the cursor of `migration` has passed. A dry run uses this too.
-pub fn check_migrated(migration: &Migration, answer: &Response, txn: &Transaction) -> Result<()> {
-    check_status(answer)?;
+pub fn check_migrated(migration: &Migration, response: &Response, txn: &Transaction) -> Result<()> {
+    check_status(response)?;
     migration.check_writes(txn)
 }
 
@@ -83,7 +83,7 @@ fn next_key(
     txn: &mut Transaction,
 ) -> Result<Option<(Migration, Migration, Bytes)>> {
     let running = Migration::read(txn, call.name.as_str())?
-        .filter(|own| own.state == MigrationState::Running);
+        .filter(|migration| migration.state == MigrationState::Running);
     let Some(before) = running else { return Ok(None) };
     let mut after = before.clone();
     Ok(after.take_key(txn)?.map(|key| (before, after, key)))

@@ -76,7 +76,7 @@ fn fire(
     let result = prepare(step, due, call, cx.request.seed, txn)
         .inspect_err(log)
         .and_then(|prepared| call_unattended(cx, txn, &prepared))
-        .and_then(|answer| check_status(&answer).inspect_err(log));
+        .and_then(|response| check_status(&response).inspect_err(log));
     match result {
         Ok(()) => Ok(StepResult::Done),
         Err(error) if is_node_failure(&error) => Err(error),

@@ -73,19 +73,19 @@ fn evaluate_as(cx: &mut Context<'_>, overlay: Overlay, is_prefetch: bool) -> Eva
     if let Err(error) = moves::admit(kind, cx.meta, &overlay) {
         return Evaluation::new(overlay, Output::Refused(error));
     }
-    let mut own = cx.begin(overlay);
-    let txn = &mut own;
+    let mut transaction = cx.begin(overlay);
+    let txn = &mut transaction;
     txn.is_prefetch = is_prefetch;
     let ran = match kind {
         BucketRequest::Run(call, credential) => script::call(cx, txn, call, credential),
         BucketRequest::Operation(Operation::DeleteBucket, credential, _) => {
             directory::delete_bucket(cx, txn, credential)
         }
-        BucketRequest::Operation(own, credential, _) => {
-            operation::by_client(cx, txn, own, credential)
+        BucketRequest::Operation(requested, credential, _) => {
+            operation::by_client(cx, txn, requested, credential)
         }
-        BucketRequest::WithoutRoom(own, credential) => {
-            operation::without_room(cx, txn, own, credential)
+        BucketRequest::WithoutRoom(requested, credential) => {
+            operation::without_room(cx, txn, requested, credential)
         }
         BucketRequest::Coordinate(call, credential) => {
             operation::coordinate(cx, txn, call, credential)
@@ -118,12 +118,14 @@ fn evaluate_as(cx: &mut Context<'_>, overlay: Overlay, is_prefetch: bool) -> Eva
         }
         // These build their own commands, so they skip `conclude`.
         BucketRequest::CreateBucket(name, policy) => {
-            return directory::create_bucket(cx, own, name, policy);
+            return directory::create_bucket(cx, transaction, name, policy);
         }
-        BucketRequest::Maintenance(maintenance) => return maintenance::run(cx, own, *maintenance),
-        BucketRequest::Place(request) => return moves::place(cx, own, request),
+        BucketRequest::Maintenance(maintenance) => {
+            return maintenance::run(cx, transaction, *maintenance);
+        }
+        BucketRequest::Place(request) => return moves::place(cx, transaction, request),
     };
-    cx.conclude(own, ran)
+    cx.conclude(transaction, ran)
 }
 
 /// Runs a [routine](Request::is_routine) request only to bring its rows into memory. The real run meets any error again.

@@ -41,13 +41,13 @@ pub(super) fn once(
     txn: &mut Transaction,
     change: impl FnOnce(&mut Transaction) -> Result<Response>,
 ) -> Result<Ran> {
-    if let Some(answer) = retry::look_up(cx, txn)?.replay()? {
-        return Ok(Ran::Responded(answer));
+    if let Some(response) = retry::look_up(cx, txn)?.replay()? {
+        return Ok(Ran::Responded(response));
     }
-    let answer = Response { revision: txn.revision(), ..change(txn)? };
+    let response = Response { revision: txn.revision(), ..change(txn)? };
     triggers::fire(cx, txn, None)?;
-    retry::record(cx, txn, &answer, None)?;
-    cx.limits.check_quotas(txn).map(|()| Ran::Responded(answer))
+    retry::record(cx, txn, &response, None)?;
+    cx.limits.check_quotas(txn).map(|()| Ran::Responded(response))
 }
 
 /// Runs a request for a lock, a queue or a rate limit.
@@ -58,8 +58,8 @@ pub(super) fn coordinate(
     credential: &Credential,
 ) -> Result<Ran> {
     let (grant, revision) = (&grant(txn, credential)?, txn.revision());
-    if let Some(answer) = retry::look_up(cx, txn)?.replay()? {
-        return Ok(Ran::Responded(answer));
+    if let Some(response) = retry::look_up(cx, txn)?.replay()? {
+        return Ok(Ran::Responded(response));
     }
     let caller = Caller {
         grant,
@@ -69,13 +69,13 @@ pub(super) fn coordinate(
     };
     let reply = coordination::run(txn, call, &caller)?;
     let is_denial = reply.is_denial();
-    let answer = Response { revision, ..reply.into_response(call.action)? };
+    let response = Response { revision, ..reply.into_response(call.action)? };
     if !is_denial {
-        retry::record(cx, txn, &answer, None)?;
+        retry::record(cx, txn, &response, None)?;
     }
     // The others add no job, and must work however full the bucket is, or no job could leave it.
     if !(call.action.continues_lease() || call.action == Action::Take) {
         cx.limits.check_quotas(txn)?;
     }
-    Ok(Ran::Responded(answer))
+    Ok(Ran::Responded(response))
 }

@@ -19,12 +19,12 @@ pub(super) fn note_failed_takes(
         .features
         .coordinated
         .as_ref()
-        .is_some_and(|notes| notes.takes.values().any(|own| !own.jobs.is_empty()))
+        .is_some_and(|notes| notes.takes.values().any(|take| !take.jobs.is_empty()))
     {
         return Ok(());
     }
     let error = match &report.result {
-        Ok(answer) if answer.is_completed() => None,
+        Ok(response) if response.is_completed() => None,
         // A script may put a job back by rejecting the call.
         Ok(Response { status: ..500 | 503, late_error: None | Some(..500 | 503), .. })
         | Err(Error::Conflict(_) | Error::PreconditionFailed(_) | Error::Forbidden(_))
@@ -38,9 +38,9 @@ pub(super) fn note_failed_takes(
             ));
             None
         }
-        Ok(answer) => {
-            let body = report.secrets.mask(&answer.body).into_owned().into();
-            check_status(&Response { status: answer.asked_status(), body, ..Response::default() })
+        Ok(response) => {
+            let body = report.secrets.mask(&response.body).into_owned().into();
+            check_status(&Response { status: response.asked_status(), body, ..Response::default() })
                 .err()
         }
         Err(

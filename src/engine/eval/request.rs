@@ -189,6 +189,6 @@ impl Request {
 
     /// Returns true if it should run before the requests that wait. Maintenance is short, and reads wait for it.
     pub fn is_urgent(&self) -> bool {
-        matches!(self.kind, BucketRequest::Maintenance(own) if !matches!(own, Maintenance::SweepInTurn { .. } | Maintenance::ResetTime))
+        matches!(self.kind, BucketRequest::Maintenance(maintenance) if !matches!(maintenance, Maintenance::SweepInTurn { .. } | Maintenance::ResetTime))
     }
 }

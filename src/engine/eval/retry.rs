@@ -30,13 +30,13 @@ pub(super) fn look_up(cx: &Context<'_>, txn: &mut Transaction) -> Result<Lookup>
 pub(super) fn record(
     cx: &Context<'_>,
     txn: &mut Transaction,
-    answer: &Response,
+    response: &Response,
     observed: Option<&Observed>,
 ) -> Result<()> {
     match &cx.request.idempotency_key {
-        Some(key) if answer.is_completed() && !txn.is_readonly() => {
+        Some(key) if response.is_completed() && !txn.is_readonly() => {
             let used = observed.map(Observed::caller_use);
-            idempotency::record_response(txn, key, answer, used, &cx.limits.idempotency)
+            idempotency::record_response(txn, key, response, used, &cx.limits.idempotency)
         }
         _ => Ok(()),
     }
@@ -54,7 +54,9 @@ pub(super) fn after_run(
     let is_repeated_fetch = |handoff: &Handoff| {
         signed_before.is_some() && matches!(handoff, Handoff::Suspend(Suspension::Fetch(_)))
     };
-    if let Some(Handoff::Suspend(work)) = report.handoff.take_if(|own| !is_repeated_fetch(own)) {
+    if let Some(Handoff::Suspend(work)) =
+        report.handoff.take_if(|handoff| !is_repeated_fetch(handoff))
+    {
         return Some(work);
     }
     let key = key?;

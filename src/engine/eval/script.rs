@@ -27,7 +27,7 @@ pub(super) fn call(
     }
     let signed_before = match retry::look_up(cx, txn)? {
         Lookup::New => None,
-        Lookup::Replay(answer) => return Ok(Ran::Responded(answer)),
+        Lookup::Replay(response) => return Ok(Ran::Responded(response)),
         Lookup::SignedRetry(first) => Some(first),
         Lookup::NeedsSlowDigest if call.kind.may_suspend() => {
             return Ok(Ran::Suspended(Suspension::Digest));
@@ -92,13 +92,13 @@ pub(super) fn finish(
         report.write_log(call);
     }
     *txn = *report.txn;
-    let result = report.result.and_then(|mut answer| {
-        if !answer.idempotency_replayed {
-            answer.revision = txn.revision();
-            retry::record(cx, txn, &answer, Some(&report.observed))?;
+    let result = report.result.and_then(|mut response| {
+        if !response.idempotency_replayed {
+            response.revision = txn.revision();
+            retry::record(cx, txn, &response, Some(&report.observed))?;
             cx.limits.check_quotas(txn)?;
         }
-        Ok(answer)
+        Ok(response)
     });
     if matches!(result, Err(Error::NotInMemory)) {
         return result;
@@ -112,5 +112,5 @@ pub(super) fn finish(
         took,
     };
     cx.stats.count(cx.bucket, call, &run);
-    cx.stats.failures.note(&cx.stats.logs, call, caller, txn, result, report.refused_writes)
+    cx.stats.failures.note(&cx.stats.logs, call, caller, txn, result, report.rejected_writes)
 }

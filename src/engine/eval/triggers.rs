@@ -53,9 +53,13 @@ impl Firing {
         entropy: &dyn Fn() -> Entropy,
     ) -> Result<Option<Self>> {
         let Some((name, trigger, changes)) = txn.next_trigger()? else { return Ok(None) };
-        let caller = origin.credential.map(|own| authority::caller_name(txn, own)).transpose()?;
-        let is_for_owner =
-            origin.credential.map_or(Ok(true), |own| grant(txn, own).map(|grant| grant.owner))?;
+        let caller = origin
+            .credential
+            .map(|credential| authority::caller_name(txn, credential))
+            .transpose()?;
+        let is_for_owner = origin
+            .credential
+            .map_or(Ok(true), |credential| grant(txn, credential).map(|grant| grant.owner))?;
         let shows_keys = origin.is_sweep || (origin.credential.is_some() && is_for_owner);
         let request = HttpRequest { cause: origin.cause, ..HttpRequest::default() };
         let call =
@@ -86,14 +90,14 @@ impl Firing {
     pub fn verdict(&self, report: &Report) -> Result<()> {
         let (trigger, place) = (self.name.clone(), self.place().unwrap_or_default());
         match &report.result {
-            Ok(answer) if answer.status < 400 => Ok(()),
-            Ok(answer) => {
-                let body = report.secrets.mask(&answer.body);
+            Ok(response) if response.status < 400 => Ok(()),
+            Ok(response) => {
+                let body = report.secrets.mask(&response.body);
                 let why = String::from_utf8_lossy(
                     body.get(..REASON_BYTES_MAX).unwrap_or(&body).trim_ascii(),
                 );
                 let why = if why.is_empty() {
-                    format!("status {}", answer.status)
+                    format!("status {}", response.status)
                 } else {
                     why.replace('\n', "; ")
                 };
@@ -184,6 +188,6 @@ fn record(cx: &Context<'_>, txn: &Transaction, firing: &Firing, report: Report, 
         &firing.caller,
         txn,
         report.result,
-        report.refused_writes,
+        report.rejected_writes,
     );
 }

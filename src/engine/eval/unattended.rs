@@ -16,8 +16,8 @@ pub(super) fn call_unattended(
 ) -> Result<Response> {
     let (mut report, took) = cx.run(txn, prepared)?;
     // A failure quotes the output.
-    if let Ok(answer) = &mut report.result {
-        answer.body = report.secrets.mask(&answer.body).into_owned().into();
+    if let Ok(response) = &mut report.result {
+        response.body = report.secrets.mask(&response.body).into_owned().into();
     }
     finish(cx, txn, &prepared.call, caller, report, took)
 }

@@ -192,7 +192,7 @@ pub struct Report {
     /// For a dry run: the modules that every call must evaluate, each with the reason.
     pub unkept_modules: Vec<String>,
     /// The writes that the script was refused.
-    pub refused_writes: RejectedWrites,
+    pub rejected_writes: RejectedWrites,
     /// The work that remains.
     pub handoff: Option<Handoff>,
     /// The inputs that it used besides rows.
@@ -205,13 +205,13 @@ impl Report {
     /// The report of a call whose script did not start.
     pub(super) fn not_run(mut txn: Box<Transaction>, error: Error) -> Self {
         txn.discard();
-        let (cost, log, refused_writes, observed, secrets) = Default::default();
+        let (cost, log, rejected_writes, observed, secrets) = Default::default();
         Report {
             txn,
             result: Err(error),
             cost,
             log,
-            refused_writes,
+            rejected_writes,
             handoff: None,
             has_logged: false,
             lines: Vec::new(),

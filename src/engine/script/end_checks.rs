@@ -36,7 +36,7 @@ impl EndChecks {
     }
 
     pub(super) fn note_continued(&mut self, continuation: &[u8]) {
-        self.cut_lists.retain(|(own, _)| own != continuation);
+        self.cut_lists.retain(|(cut, _)| cut != continuation);
     }
 
     pub(super) fn note_nil_prefix(&mut self, place: String) {

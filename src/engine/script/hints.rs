@@ -133,7 +133,10 @@ pub(super) fn built_in(module: &str) -> Option<&'static str> {
 /// Says why a global or a module of other Lua runtimes does not exist.
 pub(super) fn why_absent(name: &str) -> Option<&'static str> {
     let first = name.trim_start_matches("_G.").split('.').next()?;
-    ABSENT.iter().find(|(names, _)| names.split(' ').any(|own| own == first)).map(|(_, why)| *why)
+    ABSENT
+        .iter()
+        .find(|(names, _)| names.split(' ').any(|known| known == first))
+        .map(|(_, why)| *why)
 }
 
 /// Returns true for a global that portable libraries test for, so that reading it is no mistake.
@@ -142,7 +145,7 @@ pub(super) fn is_foreign(name: &str) -> bool {
     is_switch
         || PROBED.contains(&name)
         || why_absent(name).is_some()
-        || ELSEWHERE.iter().any(|(own, _)| *own == name)
+        || ELSEWHERE.iter().any(|(known, _)| *known == name)
 }
 
 /// The finding about a global that a script reads and never assigns.

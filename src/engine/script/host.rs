@@ -8,7 +8,7 @@ use kvdb_core::kv::{Key, Permission, Transaction, index};
 use mlua::{Lua, Table};
 
 use super::call::PreparedCall;
-use super::keeper::Keeper;
+use super::keeper::KeptModules;
 use super::limits::Limits;
 
 use super::luau::budget::{Budget, OrMessage};
@@ -34,7 +34,7 @@ pub(super) struct Host {
     pub(super) budget: Budget,
     pub(super) random: Random,
     pub(super) cache: RefCell<Cache>,
-    pub(super) keeper: Keeper,
+    pub(super) kept_modules: KeptModules,
     pub(super) shapes: RefCell<Shapes>,
     pub(super) layout: Cell<Option<Layout>>,
     /// False if scripts must come from the cache of bytecode.
@@ -59,7 +59,7 @@ impl Host {
             budget: Budget::new(limits),
             random: Random::default(),
             cache: RefCell::default(),
-            keeper: Keeper::default(),
+            kept_modules: KeptModules::default(),
             shapes: RefCell::default(),
             layout: Cell::new(None),
             may_compile: Cell::new(true),

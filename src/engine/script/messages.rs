@@ -49,7 +49,7 @@ pub(super) fn script_error<'s>(
     let text = without_library_position(&text);
     let mut text = match (without_address(text), table_error) {
         (kind, _) if kind == text => kind,
-        (_, Some(own)) if text.starts_with("table") => own.to_owned(),
+        (_, Some(described)) if text.starts_with("table") => described.to_owned(),
         (kind, _) => format!("{kind}: pass a string to `error`, or call `kvdb.abort(400, text)`"),
     };
     // Before they are cut.
@@ -191,7 +191,7 @@ fn without_address(text: &str) -> String {
 
 /// Removes lines of host functions and of our own Lua code from a traceback.
 fn lines_of_scripts(traceback: &str) -> String {
-    let of_script = |line: &&str| !["[C]", LIBRARY].iter().any(|own| line.starts_with(own));
+    let of_script = |line: &&str| !["[C]", LIBRARY].iter().any(|prefix| line.starts_with(prefix));
     let lines: Vec<&str> =
         traceback.lines().map(str::trim).filter(|l| !l.is_empty()).filter(of_script).collect();
     lines.join("\n")

@@ -47,8 +47,8 @@ impl Parts {
 }
 
 fn is_among(name: &str, scripts: &[Module], builtin: &[(&str, Table)]) -> bool {
-    scripts.iter().any(|own| own.name.as_str() == name)
-        || builtin.iter().any(|(own, _)| *own == name)
+    scripts.iter().any(|script| script.name.as_str() == name)
+        || builtin.iter().any(|(builtin_name, _)| *builtin_name == name)
 }
 
 /// The scripts of a call.
@@ -141,8 +141,8 @@ impl Modules {
         let mut loaded = self
             .known
             .iter()
-            .map(|own| own.name.as_str())
-            .chain(self.builtin.iter().map(|own| own.0));
+            .map(|script| script.name.as_str())
+            .chain(self.builtin.iter().map(|builtin_module| builtin_module.0));
         self.known.len() + parts.scripts.len() <= MODULES_MAX
             && !loaded.any(|name| parts.contains(name))
             && !looked_up.any(|name| self.find(name) == Some(0))

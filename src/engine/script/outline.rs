@@ -60,7 +60,7 @@ impl Outline {
     fn new(source: &str, bytecode: &[u8]) -> Self {
         let uses = global_uses(bytecode).unwrap_or_default();
         let assigned: BTreeSet<_> =
-            uses.iter().filter(|own| own.is_assignment).map(|own| own.name).collect();
+            uses.iter().filter(|global| global.is_assignment).map(|global| global.name).collect();
         let (tokens, line_of) = (tokens(source), line_finder(source));
         let (mut optional, tested) = (optional_globals(&tokens), tested_names(&tokens));
         // Calling or indexing nil fails anyway, with a more exact hint.
@@ -72,13 +72,14 @@ impl Outline {
         }));
         let is_meant = |name| assigned.contains(name) || optional.contains(name);
         let read: BTreeSet<_> =
-            uses.iter().filter(|own| !own.is_assignment).map(|own| own.name).collect();
-        let assignments = uses.iter().filter(|own| own.is_assignment).map(|own| {
-            let used = if tested.contains(own.name) { Use::Test } else { Use::Other };
-            ((own.line, own.constant), read.contains(own.name).then_some(used))
+            uses.iter().filter(|global| !global.is_assignment).map(|global| global.name).collect();
+        let assignments = uses.iter().filter(|global| global.is_assignment).map(|global| {
+            let used = if tested.contains(global.name) { Use::Test } else { Use::Other };
+            ((global.line, global.constant), read.contains(global.name).then_some(used))
         });
         let assignments = assignments.collect();
-        let unassigned = uses.iter().filter(|own| !is_meant(own.name)).map(|own| own.name.into());
+        let unassigned =
+            uses.iter().filter(|global| !is_meant(global.name)).map(|global| global.name.into());
         let describe = |call: Call| {
             let expands = matches!(
                 tokens.get(..call.close)?,

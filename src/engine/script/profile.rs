@@ -104,8 +104,9 @@ impl Profile {
             })
             .collect();
         let is_by_fuel = matches!(error, Some(Error::ScriptLimit { limit: "fuel", .. }));
-        lines
-            .sort_by_key(|own| (Reverse(if is_by_fuel { own.fuel } else { own.micros }), own.line));
+        lines.sort_by_key(|cost| {
+            (Reverse(if is_by_fuel { cost.fuel } else { cost.micros }), cost.line)
+        });
         lines.truncate(REPORTED);
         if let Some(Error::ScriptLimit { limit: "fuel" | "time", max }) = error
             && !lines.is_empty()

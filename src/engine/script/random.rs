@@ -84,7 +84,7 @@ pub(super) fn find_suffixes<'t>(
     texts
         .filter(|_| !values.is_empty())
         .flat_map(|text| suffixes(text.iter().copied().chain(percent_decode(text))))
-        .filter(|own| values.contains(own))
+        .filter(|value| values.contains(value))
         .collect()
 }
 
@@ -103,10 +103,10 @@ pub(super) struct History {
 impl History {
     /// Returns the value that has taken this one's position.
     fn swapped(&self, origin: Origin) -> Origin {
-        self.swaps.iter().fold(origin, |own, &(one, other)| match own {
-            _ if own == one => other,
-            _ if own == other => one,
-            _ => own,
+        self.swaps.iter().fold(origin, |current, &(one, other)| match current {
+            _ if current == one => other,
+            _ if current == other => one,
+            _ => current,
         })
     }
 }

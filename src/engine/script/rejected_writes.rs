@@ -55,11 +55,11 @@ impl RejectedWrites {
     }
 
     /// Tells the caller how many writes were refused, if the answer looks as if all went well.
-    pub(super) fn add_header(&self, mut answer: Response) -> Response {
-        if self.count > 0 && answer.is_completed() {
-            answer.headers.push((REFUSED_WRITES.to_owned(), self.count.to_string()));
+    pub(super) fn add_header(&self, mut response: Response) -> Response {
+        if self.count > 0 && response.is_completed() {
+            response.headers.push((REFUSED_WRITES.to_owned(), self.count.to_string()));
         }
-        answer
+        response
     }
 
     /// Its text on one line, as an error's message must be.

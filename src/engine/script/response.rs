@@ -63,8 +63,8 @@ impl ResponseBuilder {
         self.body.clear();
         self.set_status(status);
         // A script's own type of JSON stays, such as `application/problem+json`. A page's type would let JSON run as HTML.
-        let own = self.header("content-type").filter(|media| is_json(media));
-        let media = json.as_ref().map(|_| own.unwrap_or("application/json").to_owned());
+        let declared = self.header("content-type").filter(|media| is_json(media));
+        let media = json.as_ref().map(|_| declared.unwrap_or("application/json").to_owned());
         self.set_header("content-type", media)?;
         self.body = json.unwrap_or_default();
         Ok(())

@@ -37,7 +37,7 @@ impl Host {
             {
                 return self.or_raise(lua, function, result).map(Ok);
             }
-            self.session()?.refused_writes.note(lua, function, error);
+            self.session()?.rejected_writes.note(lua, function, error);
         }
         self.or_message(result)
     }

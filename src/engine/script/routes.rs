@@ -55,11 +55,11 @@ impl<'r> Route<'r> {
 
     pub(super) fn matches(self, path: &Path<'_>) -> bool {
         let mut sent = path.0.iter();
-        for own in self.segments() {
-            match (own.first(), sent.next()) {
+        for segment in self.segments() {
+            match (segment.first(), sent.next()) {
                 (Some(b'*'), Some(_)) => return true,
                 (Some(b':'), Some(sent)) if !sent.is_empty() => {}
-                (_, Some(sent)) if own == &**sent => {}
+                (_, Some(sent)) if segment == &**sent => {}
                 _ => return false,
             }
         }
@@ -72,9 +72,9 @@ impl<'r> Route<'r> {
         if !path.contains('%') {
             return None;
         }
-        let (mut own, mut spelled) = (self.segments(), String::new());
+        let (mut segments, mut spelled) = (self.segments(), String::new());
         for sent in path.split('/').skip(1) {
-            let literal = own.next().filter(|own| !matches!(own, [b':' | b'*', ..]));
+            let literal = segments.next().filter(|segment| !matches!(segment, [b':' | b'*', ..]));
             let delimiters = literal.unwrap_or_default().iter().filter(|b| DELIMITERS.contains(b));
             let plain = |text: String, b: &u8| {
                 text.replace(&format!("%{b:02X}"), &char::from(*b).to_string())
@@ -106,7 +106,7 @@ impl<'r> Route<'r> {
         self,
         path: &'p Path<'_>,
     ) -> impl Iterator<Item = (&'r [u8], Cow<'p, [u8]>)> {
-        self.segments().enumerate().filter_map(|(index, own)| match own.split_first()? {
+        self.segments().enumerate().filter_map(|(index, segment)| match segment.split_first()? {
             (b':', name) => Some((name, Cow::Borrowed(&**path.0.get(index)?))),
             (b'*', name) => Some((name, Cow::Owned(path.0.get(index..)?.join(&b'/')))),
             _ => None,

@@ -35,7 +35,9 @@ impl Scope {
     }
 
     pub(super) fn check(&self, permission: Permission, key: &[u8]) -> Result<()> {
-        match self.whole_key().is_some_and(|own| own == key) && self.is_granted(permission, key) {
+        match self.whole_key().is_some_and(|whole_key| whole_key == key)
+            && self.is_granted(permission, key)
+        {
             true => self.effective().check(permission, &self.effective().prefix),
             false => self.effective().check(permission, key),
         }
@@ -44,7 +46,7 @@ impl Scope {
     /// Returns true if only the script's own narrowing can be against this, and not the `:` that was appended to its prefix.
     pub(super) fn excludes_on_purpose(&self, permission: Permission, key: &[u8]) -> bool {
         self.is_granted(permission, key)
-            && !self.whole_key().is_some_and(|own| key.starts_with(own))
+            && !self.whole_key().is_some_and(|whole_key| key.starts_with(whole_key))
     }
 
     /// Returns true if the script could do this without its own narrowing.
@@ -93,7 +95,7 @@ impl Scope {
     /// If it names no scripts, the token permits the same ones as the scope.
     pub(super) fn execute_within(&self, asked: Execute) -> Result<Execute> {
         match (&self.effective().execute, asked) {
-            (own @ Execute::Only(_), Execute::AllByDefault) => Ok(own.clone()),
+            (only @ Execute::Only(_), Execute::AllByDefault) => Ok(only.clone()),
             (Execute::Only(_), Execute::All) => {
                 Err(Error::Forbidden("the permission `execute` is missing".to_owned()))
             }
@@ -117,8 +119,9 @@ impl Scope {
         let disjoint = !is_wider && !wanted.prefix.starts_with(&grant.prefix);
         effective.prefix = if is_wider { &grant.prefix } else { &wanted.prefix }.clone();
         let granted = grant.permissions.iter().copied();
-        effective.permissions =
-            granted.filter(|own| !disjoint && wanted.permissions.contains(own)).collect();
+        effective.permissions = granted
+            .filter(|permission| !disjoint && wanted.permissions.contains(permission))
+            .collect();
         effective.execute = intersection(&grant.execute, &wanted.execute);
     }
 }

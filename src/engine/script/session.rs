@@ -28,10 +28,10 @@ pub(super) struct Session {
     pub(super) scope: Scope,
     /// False if the script has the owner's permissions whoever calls it.
     runs_as_caller: bool,
-    pub(super) answer: ResponseBuilder,
+    pub(super) response: ResponseBuilder,
     pub(super) modules: Modules,
     pub(super) log: Log,
-    pub(super) refused_writes: RejectedWrites,
+    pub(super) rejected_writes: RejectedWrites,
     /// The IDs of new tokens derive from it.
     pub(super) seed: u64,
     pub(super) vars: Arc<BTreeMap<SmolStr, Bytes>>,
@@ -62,10 +62,10 @@ impl Session {
             txn,
             scope: Scope::new(grant.clone()),
             runs_as_caller: !is_private && !script.mode.as_owner,
-            answer: ResponseBuilder::default(),
+            response: ResponseBuilder::default(),
             modules: Modules::new(call.name.clone(), Arc::clone(script)),
             log: Log::default(),
-            refused_writes: RejectedWrites::default(),
+            rejected_writes: RejectedWrites::default(),
             seed: *seed,
             vars: Arc::clone(&call.vars),
             request: Arc::clone(&call.request),
@@ -90,28 +90,28 @@ impl Session {
     ) -> Report {
         let Session {
             mut txn,
-            mut answer,
-            mut refused_writes,
+            mut response,
+            mut rejected_writes,
             mut observed,
             log,
             modules,
             secrets,
             ..
         } = *self;
-        let handoff = answer.handoff.take().filter(|_| ended.is_ok());
-        refused_writes.first.iter_mut().for_each(|write| secrets.values.mask_text(write));
+        let handoff = response.handoff.take().filter(|_| ended.is_ok());
+        rejected_writes.first.iter_mut().for_each(|write| secrets.values.mask_text(write));
         let result = ended.and_then(|()| {
             if let Some(Handoff::Suspend(_)) = handoff {
                 txn.discard();
                 return Ok(Response::default());
             }
-            let (answer, keep) = answer.finish();
+            let (response, keep) = response.finish();
             if !keep {
                 txn.discard();
-            } else if call.is_private && refused_writes.count > 0 {
-                return Err(Error::Script { message: refused_writes.summary(), traceback: None });
+            } else if call.is_private && rejected_writes.count > 0 {
+                return Err(Error::Script { message: rejected_writes.summary(), traceback: None });
             }
-            Ok(refused_writes.add_header(answer))
+            Ok(rejected_writes.add_header(response))
         });
         if result.is_err() && !mutant::is(Mutant::NoRollback) {
             txn.discard();
@@ -125,7 +125,7 @@ impl Session {
             log: log.finish(),
             lines: Vec::new(),
             unkept_modules: Vec::new(),
-            refused_writes,
+            rejected_writes,
             handoff,
             observed,
             secrets: secrets.values,

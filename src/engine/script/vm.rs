@@ -119,7 +119,7 @@ impl Vm {
         drop(function);
         if broken || machine.runs >= RUNS_MAX {
             self.host.cache.take();
-            self.host.keeper.clear();
+            self.host.kept_modules.clear();
             self.host.shapes.take();
             self.machine = None;
         }
@@ -154,7 +154,7 @@ impl Vm {
 
     #[cfg(test)]
     pub(super) fn kept_bytes(&self) -> usize {
-        self.host.keeper.kept_bytes()
+        self.host.kept_modules.kept_bytes()
     }
 
     #[cfg(test)]
@@ -197,12 +197,12 @@ impl Instance {
             .is_some_and(|error| !matches!(error, Error::Overloaded(_) | Error::NotInMemory));
         let broken = is_fatal || ended.as_ref().is_err_and(is_out_of_memory);
         let ended = ended.map(|value| {
-            if !session.answer.has_ended() {
+            if !session.response.has_ended() {
                 host.end_checks.borrow_mut().note_returned(&call.call.name, &value);
             }
         });
         let ended = outcome(host, lua, &mut session, fatal, ended);
-        let handoff = session.answer.handoff.as_ref();
+        let handoff = session.response.handoff.as_ref();
         let checked = host.end_checks.borrow_mut().finish(session.txn.key_writes > 0);
         // A suspended call runs again.
         let ended =
@@ -213,7 +213,8 @@ impl Instance {
             session.modules.sources().for_each(|source| profile.move_implicit_return(source));
         }
         let mut report = session.finish(call, ended, cost, &host.random);
-        report.unkept_modules = host.keeper.end_call(matches!(call.call.kind, CallKind::DryRun(_)));
+        report.unkept_modules =
+            host.kept_modules.end_call(matches!(call.call.kind, CallKind::DryRun(_)));
         if let Some(profile) = host.profile.take() {
             report.lines = profile.finish(report.result.as_mut().err());
         }
@@ -232,7 +233,7 @@ impl Instance {
     /// Collects garbage if the call left much of it. Kept modules make a collection longer, so they also make it rarer.
     fn collect_garbage(&self, host: &Host, lua: &Lua) -> mlua::Result<()> {
         if lua.used_memory()
-            > self.idle_bytes.get() + GARBAGE_BYTES_MAX + host.keeper.kept_bytes() / 4
+            > self.idle_bytes.get() + GARBAGE_BYTES_MAX + host.kept_modules.kept_bytes() / 4
         {
             lua.gc_collect()?;
             self.idle_bytes.set(lua.used_memory());
@@ -252,7 +253,7 @@ fn outcome(
     let rejections = host.rejections.take();
     match (fatal, ended) {
         (Some(fatal), _) => Err(host.budget.with_location(fatal)),
-        (None, Err(error)) if !session.answer.has_ended() => {
+        (None, Err(error)) if !session.response.has_ended() => {
             if is_out_of_memory(&error) {
                 Err(host.budget.with_location(host.budget.memory_error()))
             } else if session.met_invalid_text && has_invalid_text(session) {

@@ -61,13 +61,13 @@ pub(super) fn find(server: &ServerState, head: &RequestHead) -> Option<Result<Si
         return Some(site.map(|site| site.with_header(header)));
     }
     let origin = || {
-        let own = if server.url.starts_with("https:") { "https" } else { "http" };
+        let own_scheme = if server.url.starts_with("https:") { "https" } else { "http" };
         let scheme = proxies::client_scheme(
             &server.trusted_proxies,
             &head.origin.remote_addr,
             &head.headers,
         );
-        origin_of(scheme.unwrap_or(own), &head.headers).unwrap_or_else(|| server.url.clone())
+        origin_of(scheme.unwrap_or(own_scheme), &head.headers).unwrap_or_else(|| server.url.clone())
     };
     let on_host = || {
         let host = HostName::of_header(head.header(&HOST)?)?;

@@ -162,7 +162,7 @@ fn may_have_cached_password(head: &RequestHead) -> bool {
         .get(AUTHORIZATION)
         .and_then(|value| value.as_bytes().split(|b| *b == b' ').next());
     let is_cached =
-        |own: &&str| scheme.is_some_and(|scheme| scheme.eq_ignore_ascii_case(own.as_bytes()));
+        |known: &&str| scheme.is_some_and(|scheme| scheme.eq_ignore_ascii_case(known.as_bytes()));
     let is_simple = head.is_form()
         || ["", "multipart/form-data", "text/plain"].iter().any(|media| head.has_media_type(media));
     head.method == Method::POST

@@ -73,15 +73,15 @@ pub(super) async fn read(
     }
     let mut call = script_call(head, body)?;
     let run = run_main(server, head, &app, &mut call, txn).await?;
-    let (answer, bucket) = (run.result?, run.bucket);
+    let (call_response, bucket) = (run.result?, run.bucket);
     if run.inputs.is_live && run.watched.is_none() {
         let (name, route_check) = (site.bucket.clone(), Some(route_check(site, app)));
         let query = LiveCall { name, bucket, call, credential: Credential::NONE, route_check };
-        let response = live::respond(server, head, query, answer, run.inputs.is_personal)?;
+        let response = live::respond(server, head, query, call_response, run.inputs.is_personal)?;
         return Ok(or_substitute(head, with_applied(response, Applied::No), substitute).await?);
     }
-    let revision = answer.revision;
-    let response = with_applied(from_call_response(answer)?, Applied::No);
+    let revision = call_response.revision;
+    let response = with_applied(from_call_response(call_response)?, Applied::No);
     let Some(prefix) = run.watched else {
         return Ok(or_substitute(head, response, substitute).await?);
     };
@@ -107,9 +107,9 @@ async fn run_main(
     };
     let (mut run, is_hit) = server.node.services().cache.run_cached(app, call, txn).boxed().await?;
     let timing = if is_hit { r#"cache;desc="hit""# } else { r#"cache;desc="miss""# };
-    if let Ok(answer) = &mut run.result {
-        answer.headers.push(("server-timing".to_owned(), timing.to_owned()));
-        answer.headers.extend(rule.vary().map(|names| (VARY.to_string(), names)));
+    if let Ok(response) = &mut run.result {
+        response.headers.push(("server-timing".to_owned(), timing.to_owned()));
+        response.headers.extend(rule.vary().map(|names| (VARY.to_string(), names)));
     }
     Ok(run)
 }
@@ -136,7 +136,7 @@ pub(super) async fn or_substitute(
     let is_page = response
         .headers()
         .get(CONTENT_TYPE)
-        .is_some_and(|own| own.as_bytes().starts_with(b"text/html"));
+        .is_some_and(|media| media.as_bytes().starts_with(b"text/html"));
     let is_replaced = match (response.status(), &substitute) {
         (StatusCode::NOT_FOUND, Substitute::NotFound(_)) => !is_page,
         (_, Substitute::NotFound(_)) => false,

@@ -69,16 +69,18 @@ impl Route {
     /// The endpoint that method and query select. `HEAD` selects that of `GET`.
     pub(super) fn select(&self, head: &RequestHead) -> Option<&'static Endpoint> {
         let method = if head.reads() { &Method::GET } else { &head.method };
-        let mut candidates = self.endpoints.iter().copied().filter(|own| own.method == method);
-        let selected = candidates.clone().find(|own| own.is_selected(head));
-        selected.or_else(|| candidates.find(|own| own.selected_by.is_empty()))
+        let mut candidates =
+            self.endpoints.iter().copied().filter(|endpoint| endpoint.method == method);
+        let selected = candidates.clone().find(|endpoint| endpoint.is_selected(head));
+        selected.or_else(|| candidates.find(|endpoint| endpoint.selected_by.is_empty()))
     }
 
     /// The value of `Allow`, without a method that was just rejected.
     pub(super) fn allow(&self, rejected: Option<&Method>) -> String {
         let has = |method: &Method| {
             let method = if method == Method::HEAD { &Method::GET } else { method };
-            method == Method::OPTIONS || self.endpoints.iter().any(|own| own.method == method)
+            method == Method::OPTIONS
+                || self.endpoints.iter().any(|endpoint| endpoint.method == method)
         };
         let all = [
             Method::GET,

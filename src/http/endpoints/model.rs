@@ -138,7 +138,7 @@ impl Endpoint {
 
     /// Returns true if it has a parameter.
     pub(crate) fn takes(&self, parameter: &Parameter) -> bool {
-        self.all_parameters().any(|own| own.id == parameter.id)
+        self.all_parameters().any(|accepted| accepted.id == parameter.id)
     }
 
     /// Returns true if the query selects it.
@@ -166,12 +166,16 @@ impl Endpoint {
         if self.others == Others::Passed {
             return Ok(ignored);
         }
-        let own = || self.all_parameters().filter(|own| own.place == "query").map(|own| own.name);
+        let query_names = || {
+            self.all_parameters()
+                .filter(|parameter| parameter.place == "query")
+                .map(|parameter| parameter.name)
+        };
         for (name, value) in head.query.pairs() {
-            if !own().chain(CREDENTIALS).any(|own| own == name) {
-                let own: Vec<_> = own().collect();
+            if !query_names().chain(CREDENTIALS).any(|known| known == name) {
+                let known: Vec<_> = query_names().collect();
                 ignored
-                    .add(name, value, &own, self.others())
+                    .add(name, value, &known, self.others())
                     .map_err(|error| self.with_advice(error))?;
             }
         }

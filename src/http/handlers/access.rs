@@ -53,8 +53,8 @@ pub(crate) async fn create_token(
     tracing::info!(id = &*id, name, permissions, request, "created a named token");
     let body = [&created.body[..], b".", secret.as_bytes()].concat().into();
     // The token exists by now, so an error here may not say that nothing was applied.
-    let answer = format_token(head, kv::Response { body, ..created });
-    let response = from_result(answer.map_err(|e| Error::Unknown(e.to_string()).into()))?;
+    let formatted = format_token(head, kv::Response { body, ..created });
+    let response = from_result(formatted.map_err(|e| Error::Unknown(e.to_string()).into()))?;
     Ok(with_ignored(response, &ignored))
 }
 
@@ -100,9 +100,9 @@ pub(crate) async fn rotate(
         overlap: fields.number("overlap")?.unwrap_or_default(),
     };
     let (key, overlap) = (rotation.key.as_str(), rotation.overlap);
-    let answer = server.execute(head, &body, Operation::Rotate(Box::new(rotation))).await?;
+    let response = server.execute(head, &body, Operation::Rotate(Box::new(rotation))).await?;
     tracing::info!(key, overlap, request = head.cause.request.to_string(), "accepted a rotation");
-    Ok(with_ignored(from_result(Ok(answer))?, &ignored))
+    Ok(with_ignored(from_result(Ok(response))?, &ignored))
 }
 
 /// `GET /BUCKET/tokens/`: lists tokens by ID, with what they permit. The tokens themselves are not stored.
@@ -169,7 +169,8 @@ async fn with_uses_of_others(
     head: &RequestHead,
     tokens: Vec<TokenInfo>,
 ) -> (Vec<TokenInfo>, bool) {
-    let mut all: BTreeMap<_, _> = tokens.into_iter().map(|own| (own.id.clone(), own)).collect();
+    let mut all: BTreeMap<_, _> =
+        tokens.into_iter().map(|token| (token.id.clone(), token)).collect();
     let (request, mut is_complete) =
         (peer_request(head, format!("{}?format=json", head.path)), true);
     for response in server.node.group().request_others(&request).await {
@@ -182,11 +183,11 @@ async fn with_uses_of_others(
         for other in listed {
             // Each node has its own option for it. Any other token that only a peer lists has just been revoked or created.
             if other.id == PREVIOUS_ADMIN_KEY {
-                let own = all.entry(other.id.clone()).or_insert_with(|| other.clone());
-                own.expires_at = own.expires_at.max(other.expires_at);
+                let token = all.entry(other.id.clone()).or_insert_with(|| other.clone());
+                token.expires_at = token.expires_at.max(other.expires_at);
             }
-            if let Some(own) = all.get_mut(&other.id) {
-                own.last_used = own.last_used.max(other.last_used);
+            if let Some(token) = all.get_mut(&other.id) {
+                token.last_used = token.last_used.max(other.last_used);
             }
         }
     }

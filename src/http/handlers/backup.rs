@@ -63,7 +63,7 @@ pub(crate) async fn export(server: &Arc<ServerState>, head: &RequestHead) -> Out
 
     // The admin key may copy all data by a backup, which a quarantined node does not serve.
     let credential = Some(head.credential()?)
-        .filter(|own| !(head.query.flag("quarantined") && server.node.is_admin(own)));
+        .filter(|credential| !(head.query.flag("quarantined") && server.node.is_admin(credential)));
     let parts = server.node.services().backups.export(bucket, credential.as_ref()).await?;
     let pieces = stream::unfold(Some((parts, permit)), async |open| {
         let (mut parts, permit) = open?;

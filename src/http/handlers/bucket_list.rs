@@ -88,8 +88,8 @@ fn read_page(
         buckets.push(BucketSize {
             state: meta
                 .placed
-                .filter(|own| !own.is_serving())
-                .map(|own| own.state.name().to_owned()),
+                .filter(|placement| !placement.is_serving())
+                .map(|placement| placement.state.name().to_owned()),
             id: meta.name.into(),
             open,
             revision: meta.revision,
@@ -101,7 +101,7 @@ fn read_page(
             queue_lag: queue_counts::first_due(view, id)?
                 .map(|due| now.saturating_sub(due) / 1000)
                 .filter(|lag| *lag >= 60),
-            failed_jobs: scheduler.map(|own| own.failed).filter(|failed| *failed > 0),
+            failed_jobs: scheduler.map(|scheduler| scheduler.failed).filter(|failed| *failed > 0),
         });
     }
     Ok((buckets, false))

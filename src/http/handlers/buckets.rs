@@ -84,9 +84,9 @@ pub(crate) async fn create(
         policy.default_ttl = Some(server.default_ttl);
     }
     let idempotency_key = read_creation_key(head, &body)?;
-    let answer = server.node.group().create_bucket(name, policy, idempotency_key).await?;
-    let response =
-        creation_response(head, answer).map_err(|error| Error::Unknown(error.to_string()))?;
+    let call_response = server.node.group().create_bucket(name, policy, idempotency_key).await?;
+    let response = creation_response(head, call_response)
+        .map_err(|error| Error::Unknown(error.to_string()))?;
     Ok(with_ignored(response, &ignored))
 }
 
@@ -116,15 +116,18 @@ fn read_creation_key(head: &RequestHead, body: &Bytes) -> Result<Option<Idempote
 
 /// Answers with the bucket's name, as the executor returned it: for a repeated call, that is the name from
 /// the first.
-fn creation_response(head: &RequestHead, mut answer: kvdb_core::kv::Response) -> Result<Response> {
-    answer.status = StatusCode::CREATED.as_u16();
+fn creation_response(
+    head: &RequestHead,
+    mut call_response: kvdb_core::kv::Response,
+) -> Result<Response> {
+    call_response.status = StatusCode::CREATED.as_u16();
     let json = Format::accepted(head.accept()) == Format::Json;
-    let id = String::from_utf8_lossy(&answer.body).into_owned();
-    answer.headers.push((LOCATION.to_string(), paths::keys(&id)));
+    let id = String::from_utf8_lossy(&call_response.body).into_owned();
+    call_response.headers.push((LOCATION.to_string(), paths::keys(&id)));
     if json {
-        answer.body = to_json(&BucketCreated { id })?;
+        call_response.body = to_json(&BucketCreated { id })?;
     }
-    let mut response = from_call_response(answer)?;
+    let mut response = from_call_response(call_response)?;
     if json {
         response.headers_mut().insert(http::header::CONTENT_TYPE, JSON);
     }
@@ -149,17 +152,17 @@ pub(crate) async fn change_policy(
     }
     let patch = parse_policy(&fields)?;
 
-    let answer = if is_new_secret_key(&patch) && server.node.is_admin(&head.credential()?) {
+    let response = if is_new_secret_key(&patch) && server.node.is_admin(&head.credential()?) {
         let patch = PolicyPatch { is_by_admin: true, ..patch };
         let (request, idempotency_key) =
             (BucketRequest::ReplaceSecretKey(patch.into()), read_idempotency_key(head, &body)?);
-        let answer = server.node.group().execute(bucket, request, idempotency_key).await?;
+        let response = server.node.group().execute(bucket, request, idempotency_key).await?;
         tracing::info!(bucket = bucket.as_str(), "the admin key has replaced a secret key");
-        answer
+        response
     } else {
         server.execute(head, &body, Operation::ChangePolicy(patch.into())).await?
     };
-    Ok(with_ignored(from_result(Ok(answer))?, &ignored))
+    Ok(with_ignored(from_result(Ok(response))?, &ignored))
 }
 
 /// Returns true if nothing else is to change. That much the admin key may do, for an owner who has lost the old key.

@@ -56,14 +56,14 @@ pub(crate) async fn run(
 ) -> Outcome {
     let (bucket, body) = (head.bucket()?, body.read().await?);
     let idempotency_key = read_idempotency_key(head, &body)?;
-    let own = [
+    let added = [
         (if action == Action::Push { "payload" } else { "value" }, body),
         ("name", name_of(head)?),
     ];
     // The other endpoints ignore `delay`, whatever its value is.
     let has_delay = matches!(action, Action::Push | Action::Nack | Action::Defer);
     let sent = head.query.pairs().filter(|(name, _)| has_delay || *name != "delay");
-    let pairs = sent.map(|(name, value)| (name, value.clone())).chain(own);
+    let pairs = sent.map(|(name, value)| (name, value.clone())).chain(added);
     let arguments = pairs.map(|(name, value)| (name.into(), Argument::Text(value))).collect();
     let request = BucketRequest::Coordinate(Call { action, arguments }, head.credential()?);
     from_result(server.node.group().execute(bucket, request, idempotency_key).await)

@@ -82,11 +82,11 @@ fn job_call(
 
 /// The head of the request that the script sees.
 fn parse_head(
-    own: &RequestHead,
+    outer: &RequestHead,
     request: &DryRunRequest,
     name: &ScriptName,
 ) -> Result<RequestHead> {
-    let direct = paths::script(own.bucket()?.as_str(), name.as_str());
+    let direct = paths::script(outer.bucket()?.as_str(), name.as_str());
     let path = request.path.as_ref().unwrap_or(&direct);
     if !path.starts_with('/') || path.contains(['?', '#']) {
         return Err(Error::invalid("`path` must begin with a slash; a query belongs in `query`"));
@@ -101,8 +101,8 @@ fn parse_head(
     let built = builder
         .body(())
         .map_err(|error| Error::invalid(format!("the request of the dry run: {error}")))?;
-    let mut head = RequestHead::new(built.into_parts().0, own.origin.clone());
-    if let Some(host) = own.headers.get(HOST) {
+    let mut head = RequestHead::new(built.into_parts().0, outer.origin.clone());
+    if let Some(host) = outer.headers.get(HOST) {
         head.headers.entry(HOST).or_insert(host.clone());
     }
     Ok(head)

@@ -82,7 +82,7 @@ pub(super) fn report(ran: &DryRun) -> api::DryRun<'_> {
     let jobs =
         first_items(&ran.jobs, |(id, info)| id.len() + to_json(info).map_or(0, |json| json.len()));
     let (status, headers, body, error) = match &ran.result {
-        Ok(answer) => (answer.status, &answer.headers[..], &answer.body[..], answer.late_error.map(|status| {
+        Ok(response) => (response.status, &response.headers[..], &response.body[..], response.late_error.map(|status| {
             format!("the script asks for the status {status} after its output, so its writes are discarded")
         })),
         Err(error) => {
@@ -102,7 +102,7 @@ pub(super) fn report(ran: &DryRun) -> api::DryRun<'_> {
             writes: ran.writes.len() as u64,
             jobs: ran.jobs.len() as u64,
             logs: ran.log.len() as u64,
-            refused_writes: ran.refused_writes.count,
+            refused_writes: ran.rejected_writes.count,
             output_bytes: body.len() as u64,
         }),
         truncated: shown_body.len() < body.len()
@@ -112,7 +112,7 @@ pub(super) fn report(ran: &DryRun) -> api::DryRun<'_> {
             || writes.iter().any(|(_, value)| is_value_cut(value))
             || logs.len() < ran.log.len()
             || jobs.len() < ran.jobs.len()
-            || (ran.refused_writes.first.len() as u64) < ran.refused_writes.count,
+            || (ran.rejected_writes.first.len() as u64) < ran.rejected_writes.count,
         error: error.map(|error| String::from_utf8_lossy(beginning(error.as_bytes())).into_owned()),
         reads: reads.iter().map(|key| String::from_utf8_lossy(key).into_owned()).collect(),
         writes: writes
@@ -131,7 +131,7 @@ pub(super) fn report(ran: &DryRun) -> api::DryRun<'_> {
         logs: logs.to_vec(),
         lines: ran.lines.clone(),
         unkept_modules: ran.unkept_modules.clone(),
-        refused_writes: ran.refused_writes.first.clone(),
+        refused_writes: ran.rejected_writes.first.clone(),
         cost: DryRunCost { fuel: ran.cost.fuel, micros, memory: ran.cost.memory_bytes as u64 },
     }
 }
@@ -219,7 +219,7 @@ mod tests {
             writes: vec![(text("b"), Some(text("9007199254740993"))), (text("c"), None)],
             expiries: vec![(None, false); 2],
             log: vec!["x \"y\"".to_owned()],
-            refused_writes: RejectedWrites {
+            rejected_writes: RejectedWrites {
                 count: 1,
                 first: vec!["no".to_owned()],
                 ..RejectedWrites::default()
@@ -266,7 +266,7 @@ mod tests {
             writes: (0..50_000).map(|i| (key(i), Some(value.clone()))).collect(),
             expiries: vec![(None, false); 50_000],
             log: (0..32).map(|_| "\u{1}".repeat(1 << 10)).collect(),
-            refused_writes: RejectedWrites::default(),
+            rejected_writes: RejectedWrites::default(),
             cost: script::Cost { fuel: 3, memory_bytes: 5 },
             took: Duration::from_micros(11),
         };

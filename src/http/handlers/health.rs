@@ -144,7 +144,8 @@ fn queues(server: &ServerState) -> Vec<metrics::QueueFigures> {
             failing: server.node.group().job_failing_since(&*view, id).and_then(age),
         })
     });
-    *last = figures.filter(|own| own.dead > 0 || own.lag.or(own.failing).is_some()).collect();
+    *last =
+        figures.filter(|queue| queue.dead > 0 || queue.lag.or(queue.failing).is_some()).collect();
     *valid_until = begun + begun.elapsed() * SCAN_PAUSE;
     last.clone()
 }

@@ -26,7 +26,7 @@ pub(crate) async fn bind(
     if advertised
         .chain([head.header(&HOST).and_then(HostName::of_header)])
         .flatten()
-        .any(|own| own == host)
+        .any(|candidate| candidate == host)
     {
         let text = format!(
             "clients reach the cluster's API at {host}, which an app would hide: choose another name"

@@ -173,8 +173,8 @@ fn own_page(
         traceback: Vec::new(),
     });
     // An entry without a request or a job matches no ID, not even an empty one.
-    let matches = |name, own: &str| {
-        head.query.get(name).is_none_or(|wanted| wanted == own && !own.is_empty())
+    let matches = |name, actual: &str| {
+        head.query.get(name).is_none_or(|wanted| wanted == actual && !actual.is_empty())
     };
     let is_wanted = |entry: &Logged| {
         matches("script", entry.script.as_str())

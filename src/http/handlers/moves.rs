@@ -107,7 +107,9 @@ async fn check_target(
     let Some((cluster, client)) = seen.get(CLUSTER).zip(seen.get(SEEN_CLIENT)) else {
         return Err("the server there is no KVdb node, or a proxy drops its headers".to_owned());
     };
-    if cluster == server.node.group().cluster_id() || expected.is_some_and(|own| own != cluster) {
+    if cluster == server.node.group().cluster_id()
+        || expected.is_some_and(|expected| expected != cluster)
+    {
         let remedy = "pass URLs in --to at which the source's nodes reach the target";
         return Err(format!(
             "from there, that URL leads to another cluster than the target: {remedy}"

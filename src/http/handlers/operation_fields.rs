@@ -24,11 +24,11 @@ impl<'a> OperationFields<'a> {
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<&'a RawValue> {
-        self.iter().find(|(own, _)| *own == name).map(|(_, value)| value)
+        self.iter().find(|(field, _)| *field == name).map(|(_, value)| value)
     }
 
     pub(crate) fn remove(&mut self, name: &str) -> Option<&'a RawValue> {
-        let position = self.keys().position(|own| own == name)?;
+        let position = self.keys().position(|field| field == name)?;
         Some(self.0.remove(position).1)
     }
 
@@ -52,7 +52,7 @@ impl<'de> Visitor<'de> for OperationFields<'de> {
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut items: A) -> Result<Self, A::Error> {
         while let Some((name, value)) = items.next_entry::<SmolStr, &'de RawValue>()? {
-            match self.0.binary_search_by(|(own, _)| own.cmp(&name)) {
+            match self.0.binary_search_by(|(field, _)| field.cmp(&name)) {
                 Err(position) if self.0.len() < FIELDS_MAX => {
                     self.0.insert(position, (name, value))
                 }

@@ -22,8 +22,8 @@ pub(crate) async fn delete(server: &ServerState, head: &RequestHead) -> Outcome 
         .into());
     }
     let mut deleted = 0;
-    let answer = loop {
-        let answer = match server
+    let call_response = loop {
+        let response = match server
             .execute(head, &Bytes::new(), Operation::DeletePrefix(step.clone()))
             .await
         {
@@ -37,16 +37,16 @@ pub(crate) async fn delete(server: &ServerState, head: &RequestHead) -> Outcome 
             result => result?,
         };
         let result: Deleted =
-            serde_json::from_slice(&answer.body).map_err(|e| Error::Unknown(e.to_string()))?;
+            serde_json::from_slice(&response.body).map_err(|e| Error::Unknown(e.to_string()))?;
         (deleted, step.cursor) = (deleted + result.deleted, result.cursor);
         if is_single || step.cursor.is_none() {
-            break answer;
+            break response;
         }
     };
     let cursor =
         step.cursor.as_ref().and_then(|cursor| HeaderValue::from_bytes(cursor.as_bytes()).ok());
     let body = to_json(&Deleted { deleted, dry_run, cursor: step.cursor })?;
-    let mut response = from_result(Ok(Response { body, ..answer }))?;
+    let mut response = from_result(Ok(Response { body, ..call_response }))?;
     response.headers_mut().insert(http::header::CONTENT_TYPE, JSON);
     response.headers_mut().extend(cursor.map(|cursor| (CURSOR, cursor)));
     Ok(with_applied(response, if dry_run { Applied::No } else { Applied::Yes }))

@@ -55,11 +55,11 @@ pub(crate) async fn push(
         let upload = Operation::PutScript { name, source, mode, condition: Default::default() };
         server.execute(head, &body, upload).await?;
     }
-    let mut answer = server.execute(head, &body, Operation::Push(Box::new(push))).await?;
-    answer
+    let mut response = server.execute(head, &body, Operation::Push(Box::new(push))).await?;
+    response
         .headers
         .extend(warnings.into_iter().take(WARNINGS_MAX).map(|text| (WARNING.to_owned(), text)));
-    from_result(Ok(answer))
+    from_result(Ok(response))
 }
 
 /// Checks the form of the settings. [`parse`] reports a body that is no push.
@@ -79,7 +79,7 @@ fn parse_condition(head: &RequestHead) -> Result<Option<u64>> {
         ([], ["*"]) => Ok(Some(0)),
         // A tag that no app has must not stand for "no app".
         ([tag], []) if *tag != "*" => {
-            Ok(Some(Some(parse_version(tag)?).filter(|own| *own > 0).unwrap_or(u64::MAX)))
+            Ok(Some(Some(parse_version(tag)?).filter(|version| *version > 0).unwrap_or(u64::MAX)))
         }
         _ => Err(Error::invalid(
             "a push takes one condition: `If-Match: \"VERSION\"` or `If-None-Match: *`",

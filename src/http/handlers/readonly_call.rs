@@ -65,7 +65,7 @@ async fn run_on_own_state(
     }
     let Some((run, age)) = ran else { return Ok(None) };
     let outcome = match run.result {
-        Ok(answer) if run.inputs.is_live => {
+        Ok(response) if run.inputs.is_live => {
             let query = LiveCall {
                 name: bucket.clone(),
                 bucket: run.bucket,
@@ -73,7 +73,7 @@ async fn run_on_own_state(
                 credential,
                 route_check: None,
             };
-            live::respond(server, head, query, answer, run.inputs.is_personal)
+            live::respond(server, head, query, response, run.inputs.is_personal)
         }
         result => from_result(result),
     };

@@ -54,9 +54,9 @@ pub(crate) async fn upload(
     };
     let (warnings, source) = with_compiler(head, check).await?;
     let operation = Operation::PutScript { name: name.clone(), source, mode, condition };
-    let mut answer = server.execute(head, &body, operation).await?;
-    answer.headers.extend(warnings.into_iter().map(|text| (WARNING.to_owned(), text)));
-    from_result(Ok(answer))
+    let mut response = server.execute(head, &body, operation).await?;
+    response.headers.extend(warnings.into_iter().map(|text| (WARNING.to_owned(), text)));
+    from_result(Ok(response))
 }
 
 /// Describes the first likely mistakes in a source. They fit into the 4 KiB of headers that proxies commonly allow.
@@ -173,7 +173,8 @@ fn format_list(infos: &[ScriptInfo], format: Format) -> Result<Response> {
     format_rows(infos, format, |info| {
         let modes = [(info.readonly, " readonly"), (info.run_as == "owner", " run_as=owner")];
         let modes: String = modes.iter().filter(|(on, _)| *on).map(|(_, word)| *word).collect();
-        let callers = info.restricted_to().map(|own| format!(" callers={own}")).unwrap_or_default();
+        let callers =
+            info.restricted_to().map(|callers| format!(" callers={callers}")).unwrap_or_default();
         format!("{} version={} bytes={}{modes}{callers}", info.name, info.version, info.bytes)
     })
 }
@@ -220,10 +221,10 @@ pub(crate) async fn read_failures(server: &ServerState, head: &RequestHead) -> O
         Ok(text(""))
     };
     read_as_owner(server, head, read).await?;
-    let answers = server.node.group().request_others(&metrics_request(head)).await;
+    let responses = server.node.group().request_others(&metrics_request(head)).await;
     let mut is_whole = true;
-    for answer in answers {
-        match answer.map(|answer| serde_json::from_slice::<NodeFailures>(answer.body())) {
+    for response in responses {
+        match response.map(|response| serde_json::from_slice::<NodeFailures>(response.body())) {
             Ok(Ok(node)) => failures.extend(node.failures),
             _ => is_whole = false,
         }

@@ -23,10 +23,10 @@ pub(crate) async fn mint(
     let ignored = fields.check::<NewToken>(&[])?;
 
     let operation = Operation::MintToken(parse_request(&fields)?);
-    let answer = server.execute(head, &body, operation).await?;
+    let response = server.execute(head, &body, operation).await?;
     // The token exists by now, so an error here may not say that nothing was applied.
-    let answer = format_token(head, answer).map_err(|e| Error::Unknown(e.to_string()).into());
-    Ok(with_ignored(from_result(answer)?, &ignored))
+    let result = format_token(head, response).map_err(|e| Error::Unknown(e.to_string()).into());
+    Ok(with_ignored(from_result(result)?, &ignored))
 }
 
 fn parse_request(fields: &Fields) -> Result<TokenRequest> {
@@ -41,8 +41,8 @@ fn parse_request(fields: &Fields) -> Result<TokenRequest> {
 }
 
 /// Formats a new token as the hosted service does: as a form, or as JSON if the client accepts that.
-pub(super) fn format_token(head: &RequestHead, mut answer: Response) -> Result<Response> {
-    let token = String::from_utf8_lossy(&answer.body).into_owned();
+pub(super) fn format_token(head: &RequestHead, mut response: Response) -> Result<Response> {
+    let token = String::from_utf8_lossy(&response.body).into_owned();
     let (media, body) = match Format::accepted(head.accept()) {
         Format::Json => ("application/json", to_json(&TokenMinted { access_token: token })?),
         _ => {
@@ -51,9 +51,9 @@ pub(super) fn format_token(head: &RequestHead, mut answer: Response) -> Result<R
             ("application/x-www-form-urlencoded", body.into())
         }
     };
-    answer.headers.push(("content-type".to_owned(), media.to_owned()));
-    answer.body = body;
-    Ok(answer)
+    response.headers.push(("content-type".to_owned(), media.to_owned()));
+    response.body = body;
+    Ok(response)
 }
 
 /// `DELETE /BUCKET/tokens/ID`: revokes a token.

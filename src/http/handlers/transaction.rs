@@ -183,7 +183,10 @@ impl Fields<'_, '_> {
     fn checked_step(&self, value_bytes_max: usize) -> Result<BatchOperation> {
         let mut named = self.fields.keys().filter_map(|name| {
             let verb = name.strip_suffix("_base64").unwrap_or(name);
-            OPERATIONS.iter().find(|(own, _)| *own == verb).map(|operation| (name, operation))
+            OPERATIONS
+                .iter()
+                .find(|(known_verb, _)| *known_verb == verb)
+                .map(|operation| (name, operation))
         });
         let (Some((name, (verb, known))), None) = (named.next(), named.next()) else {
             let or_run = if self.index.is_none() { ", or run with a script" } else { "" };
@@ -227,7 +230,7 @@ impl Fields<'_, '_> {
 
     /// Fails on an unknown field. If a misspelt `ttl` were ignored, a key would live for ever.
     fn check_names(&self, verb: &str, known: &[Field]) -> Result<()> {
-        let is_known = |name: &str| name == verb || known.iter().any(|(own, _)| *own == name);
+        let is_known = |name: &str| name == verb || known.iter().any(|(field, _)| *field == name);
         match self.fields.keys().find(|name| !is_known(name)) {
             Some(name) => Err(self.wrong(&format!("`{}` is not known here", name.escape_debug()))),
             None => Ok(()),

@@ -240,10 +240,10 @@ impl Client {
             if self.id_suffix.is_empty() {
                 return self.send(shared.clone()).await;
             }
-            let (end, mut own) = (memchr::memmem::rfind(shared, b"event: commit\n"), Vec::new());
+            let (end, mut event) = (memchr::memmem::rfind(shared, b"event: commit\n"), Vec::new());
             self.send(shared.slice(..end.unwrap_or_default())).await.map_err(lacking_commit)?;
-            push_commit(&mut own, commit, &self.id_suffix);
-            return self.send(own).await;
+            push_commit(&mut event, commit, &self.id_suffix);
+            return self.send(event).await;
         }
         let mut text = Vec::new();
         for change in &commit.changes {

@@ -46,22 +46,22 @@ impl Fields {
         &self,
         tolerated: &'static [&'static str],
     ) -> Result<Ignored> {
-        let own = schema::fields::<T>();
+        let known = schema::fields::<T>();
         self.check_names(
-            &own.iter().map(String::as_str).collect::<Vec<_>>(),
+            &known.iter().map(String::as_str).collect::<Vec<_>>(),
             Others::AllRejected(tolerated),
         )
     }
 
-    pub(crate) fn check_names(&self, own: &[&str], others: Others) -> Result<Ignored> {
-        if let Some(name) = self.nested.iter().find(|name| own.contains(&name.as_str())) {
+    pub(crate) fn check_names(&self, known: &[&str], others: Others) -> Result<Ignored> {
+        if let Some(name) = self.nested.iter().find(|name| known.contains(&name.as_str())) {
             return Err(Error::invalid(format!("`{name}` is a text or a number")));
         }
         let mut ignored = Ignored::default();
         for name in
-            self.texts.keys().chain(&self.nested).filter(|name| !own.contains(&name.as_str()))
+            self.texts.keys().chain(&self.nested).filter(|name| !known.contains(&name.as_str()))
         {
-            ignored.add(name, self.text(name).unwrap_or_default().as_bytes(), own, others)?;
+            ignored.add(name, self.text(name).unwrap_or_default().as_bytes(), known, others)?;
         }
         Ok(ignored)
     }

@@ -240,12 +240,12 @@ impl RequestHead {
 
     /// Returns true if the body has this media type; parameters are ignored.
     pub(crate) fn has_media_type(&self, media: &str) -> bool {
-        if self.headers.get(CONTENT_TYPE).is_some_and(|own| own == media) {
+        if self.headers.get(CONTENT_TYPE).is_some_and(|sent| sent == media) {
             return true;
         }
         let content_type = self.header(&CONTENT_TYPE).unwrap_or_default();
-        let own = content_type.split(';').next().unwrap_or_default();
-        own.trim().eq_ignore_ascii_case(media)
+        let sent_media = content_type.split(';').next().unwrap_or_default();
+        sent_media.trim().eq_ignore_ascii_case(media)
     }
 
     /// Returns true if the body is declared as a form. By default, curl declares every body as one.

@@ -128,9 +128,10 @@ static KNOWN: LazyLock<Vec<Known>> = LazyLock::new(|| {
     let known = |name: &str, is_flag, remedy| Known { name: name.to_owned(), is_flag, remedy };
     let query = parameters::ALL
         .iter()
-        .filter(|own| own.place == "query" && !UNRESERVED.contains(&own.name));
-    let query = query
-        .map(|own| known(own.name, matches!(own.values, Values::Flag | Values::StrictFlag), ""));
+        .filter(|parameter| parameter.place == "query" && !UNRESERVED.contains(&parameter.name));
+    let query = query.map(|parameter| {
+        known(parameter.name, matches!(parameter.values, Values::Flag | Values::StrictFlag), "")
+    });
     let foreign = FOREIGN
         .iter()
         .flat_map(|(names, remedy)| names.iter().map(|name| known(name, false, remedy)));
@@ -179,7 +180,7 @@ impl Ignored {
         &mut self,
         name: &str,
         value: &[u8],
-        own: &[&str],
+        accepted: &[&str],
         others: Others,
     ) -> Result<()> {
         let shown: String = name.chars().take(NAME_CHARS_MAX).collect();
@@ -192,8 +193,9 @@ impl Ignored {
 
         if !is_tolerated(name) {
             let quoted = shown.escape_debug();
-            if let Some(meant) =
-                own.iter().find(|own| is_spelling_of(name, own, OWN_TYPO_BYTES_MIN))
+            if let Some(meant) = accepted
+                .iter()
+                .find(|candidate| is_spelling_of(name, candidate, OWN_TYPO_BYTES_MIN))
             {
                 return Err(Error::invalid(format!(
                     "`{quoted}` is not known: did you mean `{meant}`?"
@@ -211,11 +213,11 @@ impl Ignored {
                     || is_tolerated(name)
                     || (*is_flag && is_off(value)))
             {
-                let remedy = match (*remedy, own) {
+                let remedy = match (*remedy, accepted) {
                     // Following that advice would delete the bucket.
                     ("", [] | ["confirm"]) => String::new(),
                     ("", _) if *is_flag => String::new(),
-                    ("", own) => format!(": use {}", own.join(", ")),
+                    ("", accepted) => format!(": use {}", accepted.join(", ")),
                     (remedy, _) => format!(": {remedy}"),
                 };
                 return Err(Error::invalid(format!(
@@ -225,7 +227,7 @@ impl Ignored {
             let is_harmless =
                 known.is_some_and(|known| known.name == name) || is_cache_buster(name);
             if matches!(others, Others::AllRejected(_)) && !is_harmless {
-                return Err(unknown(name, &quoted.to_string(), own));
+                return Err(unknown(name, &quoted.to_string(), accepted));
             }
         }
         if !shown.is_empty() && self.listed.len() < LISTED_MAX {
@@ -262,12 +264,12 @@ fn is_cache_buster(name: &str) -> bool {
 }
 
 /// The error of a write for a name that is like none of KVdb's.
-fn unknown(name: &str, quoted: &str, own: &[&str]) -> Error {
+fn unknown(name: &str, quoted: &str, accepted: &[&str]) -> Error {
     let start: String = name.chars().take(NAME_CHARS_MAX).collect();
-    let nearest = own.iter().min_by_key(|own| strsim::osa_distance(&start, own));
+    let nearest = accepted.iter().min_by_key(|candidate| strsim::osa_distance(&start, candidate));
     let known = match nearest {
-        Some(nearest) if own.len() > 1 => {
-            format!("The nearest known name is `{nearest}`, among {}", own.join(", "))
+        Some(nearest) if accepted.len() > 1 => {
+            format!("The nearest known name is `{nearest}`, among {}", accepted.join(", "))
         }
         Some(only) => format!("The only known name is `{only}`"),
         None => "Leave it out".to_owned(),

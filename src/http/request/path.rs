@@ -33,8 +33,9 @@ pub(crate) fn parse<'t>(
     args: &mut PathArgs,
 ) -> Result<&'t str> {
     let no_path = || Error::not_found(Missing::Path, path);
-    if let Some(template) =
-        ["/", paths::LIVEZ, paths::READYZ, paths::METRICS].into_iter().find(|own| *own == path)
+    if let Some(template) = ["/", paths::LIVEZ, paths::READYZ, paths::METRICS]
+        .into_iter()
+        .find(|candidate| *candidate == path)
     {
         return Ok(template);
     }
@@ -57,7 +58,7 @@ pub(crate) fn parse<'t>(
             && (template.ends_with('}') || template.as_bytes().last() == path.as_bytes().last())
             && (slashes(template) == depth
                 || (template.ends_with("{file}") && slashes(template) < depth))
-            && segments(template).all(|(own, sent)| own == sent || own.starts_with('{'))
+            && segments(template).all(|(segment, sent)| segment == sent || segment.starts_with('{'))
     };
     let template = templates.find(matches).ok_or_else(no_path)?;
     for (placeholder, sent) in segments(template) {

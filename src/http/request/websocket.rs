@@ -71,7 +71,8 @@ impl Handshake {
         let (key, original) = (headers.get(SEC_WEBSOCKET_KEY)?.clone(), headers.clone());
         let has_credentials = headers.contains_key(COOKIE) || headers.contains_key(AUTHORIZATION);
         let is_allowed = !has_credentials || is_same_origin(headers);
-        let authorization = offered.iter().find_map(|own| own.strip_prefix(AUTHORIZATION_PREFIX));
+        let authorization =
+            offered.iter().find_map(|protocol| protocol.strip_prefix(AUTHORIZATION_PREFIX));
         if let Some(encoded) = authorization {
             let value =
                 HeaderValue::from_bytes(&BASE64_URL_SAFE_NO_PAD.decode(encoded).ok()?).ok()?;
@@ -88,6 +89,6 @@ pub(crate) fn is_same_origin(headers: &HeaderMap) -> bool {
     headers.get(ORIGIN).is_none_or(|origin| {
         let host = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
         let hosts = host.zip(headers.get(HOST));
-        hosts.is_some_and(|((_, sent), own)| own.as_bytes().eq_ignore_ascii_case(sent.as_bytes()))
+        hosts.is_some_and(|((_, sent), host)| host.as_bytes().eq_ignore_ascii_case(sent.as_bytes()))
     })
 }

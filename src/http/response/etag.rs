@@ -58,9 +58,9 @@ fn split_tags(list: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Returns true if a client's tag is ours, or a proxy's form of it. A script's own tags may end in `-br`, for Brazil.
-fn stands_for(sent: &str, own: &str) -> bool {
-    let is_ours = || own.bytes().all(|byte| byte.is_ascii_hexdigit());
-    sent.strip_prefix(own).is_some_and(|rest| {
+fn stands_for(sent: &str, current: &str) -> bool {
+    let is_ours = || current.bytes().all(|byte| byte.is_ascii_hexdigit());
+    sent.strip_prefix(current).is_some_and(|rest| {
         rest.is_empty() || (ENCODINGS.contains(&rest) && (rest != "-br" || is_ours()))
     })
 }
@@ -115,7 +115,7 @@ mod tests {
         for other in ["\"8\"", "\"77\"", "", "\"7-8\"", "\"-gzip\""] {
             assert_eq!(status(other, ours, 200), 200, "{other}");
         }
-        for (sent, own, expected) in [
+        for (sent, current, expected) in [
             ("7-pt", "7-pt-br", 200),
             ("7-pt-br", "7-pt", 200),
             ("7-pt-br-gzip", "7-pt-br", 304),
@@ -123,7 +123,7 @@ mod tests {
             ("x,a,y", "a", 200),
         ] {
             assert_eq!(
-                status(&format!("\"{sent}\""), Some(&format!("\"{own}\"")), 200),
+                status(&format!("\"{sent}\""), Some(&format!("\"{current}\"")), 200),
                 expected,
                 "{sent}"
             );

@@ -181,29 +181,33 @@ pub(crate) fn from_result(result: CallResult) -> Outcome {
 
 /// Makes a response of the executor's answer. An answer with an error status was not applied, unless the
 /// script committed its writes before.
-pub(crate) fn from_call_response(answer: kv::Response) -> Result<Response> {
-    let status = StatusCode::from_u16(answer.status)
-        .map_err(|_| Error::Internal(format!("status {}", answer.status)))?;
-    let applied = answer.is_completed();
+pub(crate) fn from_call_response(call_response: kv::Response) -> Result<Response> {
+    let status = StatusCode::from_u16(call_response.status)
+        .map_err(|_| Error::Internal(format!("status {}", call_response.status)))?;
+    let applied = call_response.is_completed();
     // These statuses have no body. HTTP/2 would send one all the same, and so would HTTP/1.1 with 205.
-    let body = if matches!(answer.status, 204 | 205 | 304) { Bytes::new() } else { answer.body };
+    let body = if matches!(call_response.status, 204 | 205 | 304) {
+        Bytes::new()
+    } else {
+        call_response.body
+    };
     let is_type = |(name, _): &&(String, String)| name == CONTENT_TYPE.as_str();
-    let declared = answer.headers.iter().find(is_type);
+    let declared = call_response.headers.iter().find(is_type);
     let declared = declared
         .filter(|(_, value)| value != "text/plain")
         .and_then(|(_, value)| HeaderValue::from_bytes(value.as_bytes()).ok());
     let mut response = respond(status, declared.unwrap_or(TEXT), body);
     let headers = response.headers_mut();
-    for (name, value) in answer.headers.iter().filter(|header| !is_type(header)) {
+    for (name, value) in call_response.headers.iter().filter(|header| !is_type(header)) {
         set_script_header(headers, name, value);
     }
-    if let Some(version) = answer.version {
+    if let Some(version) = call_response.version {
         headers.insert(ETAG, etag(version)?);
     }
-    if answer.revision > 0 {
-        set_revision(headers, answer.revision);
+    if call_response.revision > 0 {
+        set_revision(headers, call_response.revision);
     }
-    if answer.idempotency_replayed {
+    if call_response.idempotency_replayed {
         headers.insert(REPLAYED, HeaderValue::from_static("true"));
     }
 
@@ -292,8 +296,8 @@ mod tests {
     #[tokio::test]
     async fn some_statuses_have_no_body() {
         for (status, length) in [(200, 1), (204, 0), (205, 0), (304, 0), (404, 1)] {
-            let answer = kv::Response { status, ..kv::Response::text("x") };
-            let body = from_call_response(answer).unwrap().into_body();
+            let response = kv::Response { status, ..kv::Response::text("x") };
+            let body = from_call_response(response).unwrap().into_body();
             assert_eq!(axum::body::to_bytes(body, 9).await.unwrap().len(), length, "{status}");
         }
     }
@@ -301,7 +305,7 @@ mod tests {
     #[test]
     fn a_script_cannot_set_headers_of_the_node() {
         let header = |name: &str, value: &str| (name.to_owned(), value.to_owned());
-        let answer = kv::Response {
+        let call_response = kv::Response {
             status: 200,
             headers: vec![
                 header("content-type", "text/html"),
@@ -314,7 +318,7 @@ mod tests {
             revision: 12,
             ..kv::Response::default()
         };
-        let mut response = from_call_response(answer).unwrap();
+        let mut response = from_call_response(call_response).unwrap();
         add_common_headers(response.headers_mut());
         let shown = |name: &str| response.headers().get(name).map(|v| v.to_str().unwrap());
         assert_eq!(shown("content-type"), Some("text/html; charset=utf-8"));

@@ -151,7 +151,7 @@ impl Admission {
             self.connections.get().map_or(0, |all| all.held_by(name)),
             watches,
         ]
-        .map(|own| own as u64)
+        .map(|length| length as u64)
     }
 
     /// Admits one more copy for a backup, at once or not at all.
@@ -320,7 +320,7 @@ mod tests {
             let mut held = HeldBytes::default();
             [BODY_BYTES_FREE, bytes, bytes]
                 .into_iter()
-                .try_for_each(|own| admission.add_body_bytes(&mut held, own))
+                .try_for_each(|bytes| admission.add_body_bytes(&mut held, bytes))
                 .map(|()| held)
         };
         let first = add(7).unwrap();

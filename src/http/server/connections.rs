@@ -145,20 +145,21 @@ pub(crate) async fn serve<A, F>(
     listener: TcpListener,
     tls: Option<Arc<Keys>>,
     watches_max: usize,
-    answer: A,
+    handler: A,
     shutdown: impl Future<Output = ()>,
 ) where
     A: Fn(http::Request<Body>, Origin) -> F + Clone + Send + 'static,
     F: Future<Output = Response> + Send + 'static,
 {
-    serve_within(Limits::new(open_files_max(), watches_max), listener, tls, answer, shutdown).await;
+    serve_within(Limits::new(open_files_max(), watches_max), listener, tls, handler, shutdown)
+        .await;
 }
 
 async fn serve_within<A, F>(
     limits: Limits,
     listener: TcpListener,
     tls: Option<Arc<Keys>>,
-    answer: A,
+    handler: A,
     shutdown: impl Future<Output = ()>,
 ) where
     A: Fn(http::Request<Body>, Origin) -> F + Clone + Send + 'static,
@@ -177,11 +178,11 @@ async fn serve_within<A, F>(
     let mut maintenance = tokio::task::JoinSet::new();
     maintenance.spawn(kvdb_replica::metrics::maintain());
     let mut admit = |(stream, peer)| {
-        let (builder, tls, answer) = (builder.clone(), tls.clone(), answer.clone());
+        let (builder, tls, handler) = (builder.clone(), tls.clone(), handler.clone());
         let full = match slots.open() {
             Ok(slot) => {
                 return drop(tokio::spawn(
-                    Connection { builder, tls, answer, peer, limits, slot }
+                    Connection { builder, tls, handler, peer, limits, slot }
                         .run(stream, open.subscribe()),
                 ));
             }
@@ -190,12 +191,12 @@ async fn serve_within<A, F>(
         metrics::count_accept_error();
 
         let Ok(slot) = reserve.open() else { return };
-        let answer = move |request, origin| match is_monitoring(&request) {
-            true => answer(request, origin).map(with_close).boxed(),
+        let handler = move |request, origin| match is_monitoring(&request) {
+            true => handler(request, origin).map(with_close).boxed(),
             false => reject(request, origin, full.clone()).boxed(),
         };
         let served =
-            Connection { builder, tls, answer, peer, limits, slot }.run(stream, open.subscribe());
+            Connection { builder, tls, handler, peer, limits, slot }.run(stream, open.subscribe());
         in_reserve.push_back(tokio::spawn(timeout(RESERVE_TIME, served)));
         in_reserve.retain(|task| !task.is_finished());
         if in_reserve.len() > RESERVE_MAX / 2 {
@@ -317,7 +318,7 @@ fn is_clients_fault(error: &std::io::Error) -> bool {
 struct Connection<A> {
     builder: Arc<Builder<TokioExecutor>>,
     tls: Option<Arc<Keys>>,
-    answer: A,
+    handler: A,
     peer: SocketAddr,
     limits: Limits,
     slot: Arc<Slot>,
@@ -357,7 +358,7 @@ where
                 return self.serve(stream, open, forever, Some(held)).await;
             }
             let Connection { builder, tls, peer, limits, slot, .. } = self;
-            let refusal = Connection { builder, tls, answer: reject_plain, peer, limits, slot };
+            let refusal = Connection { builder, tls, handler: reject_plain, peer, limits, slot };
             return refusal.serve(stream, open, forever, None).await;
         }
         let shaken = before_end(&mut open, keys.accept(stream, HANDSHAKE_TIME)).await;
@@ -389,7 +390,7 @@ where
         let (requests, unsent) = (Arc::new(AtomicU64::new(0)), Unsent::default());
         let remote_addr = SmolStr::from(self.peer.ip().to_canonical().to_string());
         let service = {
-            let (answer, requests, unsent) = (self.answer, requests.clone(), unsent.clone());
+            let (handler, requests, unsent) = (self.handler, requests.clone(), unsent.clone());
             let (upgradable, slot) = (upgradable.cloned(), Arc::clone(&self.slot));
             hyper::service::service_fn(move |mut request: http::Request<Incoming>| {
                 Upgrade::offer(&mut request, upgradable.as_ref());
@@ -400,7 +401,7 @@ where
                     connection: Some(Arc::clone(&slot)),
                 };
                 let watched = (request.version() == Version::HTTP_2).then(|| unsent.clone());
-                answer(request.map(Body::new), origin).map(move |response| match watched {
+                handler(request.map(Body::new), origin).map(move |response| match watched {
                     Some(unsent) => Ok::<_, Infallible>(unsent.watch(response)),
                     None => Ok(response),
                 })

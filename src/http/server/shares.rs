@@ -58,13 +58,13 @@ impl Shares {
     /// Takes an amount that cannot be rejected any more.
     pub(crate) fn take(self: &Arc<Self>, tenant: Option<&BucketName>, amount: usize) -> Share {
         let Used { all, by_tenant } = &mut *self.used.lock();
-        let own = by_tenant.entry(tenant.cloned()).or_default();
-        let available = self.total - (all.granted - own.granted);
+        let of_tenant = by_tenant.entry(tenant.cloned()).or_default();
+        let available = self.total - (all.granted - of_tenant.granted);
         let share = available - available / self.spare_divisor;
-        let granted = amount.min(share.saturating_sub(own.granted + own.overdrawn));
+        let granted = amount.min(share.saturating_sub(of_tenant.granted + of_tenant.overdrawn));
         let amount = Amount { granted, overdrawn: amount - granted };
         all.add(amount);
-        own.add(amount);
+        of_tenant.add(amount);
         Share { shares: Arc::clone(self), tenant: tenant.cloned(), amount }
     }
 
@@ -74,14 +74,14 @@ impl Shares {
             .lock()
             .by_tenant
             .get(&Some(bucket.clone()))
-            .map_or(0, |own| own.granted + own.overdrawn)
+            .map_or(0, |of_tenant| of_tenant.granted + of_tenant.overdrawn)
     }
 
     /// Returns true if a tenant must start nothing that may overdraw its share further.
     pub(crate) fn is_overdrawn(&self, tenant: Option<&BucketName>) -> bool {
         let used = self.used.lock();
         used.all.overdrawn > self.total / OVERDRAFT_DIVISOR
-            && used.by_tenant.get(&tenant.cloned()).is_some_and(|own| own.overdrawn > 0)
+            && used.by_tenant.get(&tenant.cloned()).is_some_and(|of_tenant| of_tenant.overdrawn > 0)
     }
 }
 
@@ -108,9 +108,9 @@ impl Drop for Share {
     fn drop(&mut self) {
         let Used { all, by_tenant } = &mut *self.shares.used.lock();
         all.subtract(self.amount);
-        if let Some(own) = by_tenant.get_mut(&self.tenant) {
-            own.subtract(self.amount);
-            if *own == Amount::default() {
+        if let Some(of_tenant) = by_tenant.get_mut(&self.tenant) {
+            of_tenant.subtract(self.amount);
+            if *of_tenant == Amount::default() {
                 by_tenant.remove(&self.tenant);
             }
         }
@@ -129,7 +129,7 @@ mod tests {
         let (first, overdraft) = (fill(Some(&a)), shares.take(Some(&a), 1000));
         let held = [first, fill(Some(&b)), fill(None)];
         assert_eq!(held.each_ref().map(Vec::len), [448, 56, 7]);
-        assert_eq!([&a, &b].map(|own| shares.is_overdrawn(Some(own))), [true, false]);
+        assert_eq!([&a, &b].map(|tenant| shares.is_overdrawn(Some(tenant))), [true, false]);
         drop(held);
         assert!(shares.try_take(Some(&a), 1).is_none(), "the overdraft still counts");
         drop(overdraft);

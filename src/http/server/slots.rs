@@ -62,7 +62,7 @@ impl Slot {
     /// Counts the connection for a bucket from now on.
     pub(crate) fn assign(&self, bucket: &BucketName) -> Result<()> {
         let mut share = self.share.lock();
-        if share.as_ref().is_none_or(|own| own.tenant.as_ref() != Some(bucket)) {
+        if share.as_ref().is_none_or(|share| share.tenant.as_ref() != Some(bucket)) {
             *share = None;
             *share = Some(
                 self.slots

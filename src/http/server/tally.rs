@@ -65,7 +65,7 @@ impl<'s> Tally<'s> {
     fn count(&self, kept: &mut Kept) -> Option<()> {
         let (name, group) = (self.head.tenant()?, self.server.node.group());
         let server = std::ptr::from_ref(self.server).addr();
-        if kept.valid.is_none_or(|(own, until)| own != server || until < self.began) {
+        if kept.valid.is_none_or(|(valid_for, until)| valid_for != server || until < self.began) {
             *kept = Kept { valid: Some((server, Instant::now() + KEEP_TIME)), ..Kept::default() };
         }
         let usage = match kept.buckets.get(name) {

@@ -54,8 +54,8 @@ async fn one_bucket_cannot_take_all_places() {
     edge.bucket("id=c").await;
     let b = edge.node.group().read(&BucketName::parse("b").unwrap()).await.unwrap().bucket();
     let permit = edge.service.0.admission.admit_list(b).await.unwrap();
-    let (own, other) = tokio::join!(edge.request("GET /b/?key=s"), edge.request("GET /c/"));
-    assert_eq!((own.status, other.brief().as_str()), (503, "200 "));
+    let (same_bucket, other) = tokio::join!(edge.request("GET /b/?key=s"), edge.request("GET /c/"));
+    assert_eq!((same_bucket.status, other.brief().as_str()), (503, "200 "));
     drop(permit);
     assert_eq!(edge.request("GET /b/?key=s").await.status, 200);
 }
@@ -96,7 +96,8 @@ async fn slow_downloads_of_any_kind_stop_neither_other_buckets_nor_small_request
         for _ in 0..40 {
             unread.push(edge.respond(line, &[apps::OWNER], "").await);
         }
-        let count = |status: u16| unread.iter().filter(|own| own.status() == status).count();
+        let count =
+            |status: u16| unread.iter().filter(|response| response.status() == status).count();
         assert!(
             (18..=20).contains(&count(200)) && count(200) + count(503) == 40,
             "{line}: {}",

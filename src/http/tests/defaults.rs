@@ -272,9 +272,13 @@ async fn a_write_rejects_unknown_names_but_not_cache_busters() {
 fn no_endpoint_that_writes_ignores_a_parameter() {
     let request = http::Request::post("/?restriction=1").body(()).unwrap();
     let head = crate::request::head::RequestHead::new(request.into_parts().0, Origin::default());
-    let writes = crate::endpoints::all().filter(|own| own.may_write() && own.runs != Runs::Replica);
-    let (scripts, others): (Vec<_>, Vec<_>) = writes.partition(|own| own.others == Others::Passed);
-    assert!(others.len() > 40 && scripts.iter().all(|own| own.path.contains("/scripts/")));
+    let writes = crate::endpoints::all()
+        .filter(|endpoint| endpoint.may_write() && endpoint.runs != Runs::Replica);
+    let (scripts, others): (Vec<_>, Vec<_>) =
+        writes.partition(|endpoint| endpoint.others == Others::Passed);
+    assert!(
+        others.len() > 40 && scripts.iter().all(|endpoint| endpoint.path.contains("/scripts/"))
+    );
     for endpoint in others {
         assert!(endpoint.check_query(&head).is_err(), "{}", endpoint.id);
     }
@@ -286,9 +290,11 @@ async fn a_url_that_lacks_its_last_part_deletes_nothing() {
     edge.as_owner("PUT /b/k", "1").await;
     edge.push(json!({}), "").await;
     let before = edge.as_owner("GET /b?policy", "").await.body;
-    let deletions = crate::endpoints::all().filter(|own| own.method == http::Method::DELETE);
-    let truncated = deletions
-        .map(|own| own.path.replace("{bucket}", "b").split('{').next().unwrap().to_owned());
+    let deletions =
+        crate::endpoints::all().filter(|endpoint| endpoint.method == http::Method::DELETE);
+    let truncated = deletions.map(|endpoint| {
+        endpoint.path.replace("{bucket}", "b").split('{').next().unwrap().to_owned()
+    });
     let others =
         ["/b", "/b/?confirm=", "/b/?confirm=c", "/-/buckets/b/keys?prefix="].map(str::to_owned);
     for path in truncated.filter(|path| path.ends_with('/')).chain(others) {

@@ -126,11 +126,11 @@ impl Subject {
         let script = request.uri().path().contains("scripts");
         let before = self.buckets();
         let origin = Origin { remote_addr: "192.0.2.7".into(), hops: 0, connection: None };
-        let answer = self.edge.service.clone().respond(request, origin);
-        let Ok(answer) = tokio::time::timeout(ANSWER_TIME, answer).await else {
+        let response = self.edge.service.clone().respond(request, origin);
+        let Ok(response) = tokio::time::timeout(ANSWER_TIME, response).await else {
             return Err(TestCaseError::fail("no answer in time"));
         };
-        let (parts, body) = answer.into_parts();
+        let (parts, body) = response.into_parts();
         let header = |name: &str| {
             parts.headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()))
         };

@@ -49,19 +49,20 @@ impl Steps {
         let applied = self.edge.node.group().raft().status().applied_index;
         // These two are for the operator, and show no data of the bucket.
         let exempt = [endpoints::moves::METRIC, "usage"];
-        let own = endpoints::all()
-            .filter(|own| own.path.contains("{bucket}") && !exempt.contains(&own.metric));
-        let lines = own.map(|own| {
-            let query = own
+        let of_bucket = endpoints::all().filter(|endpoint| {
+            endpoint.path.contains("{bucket}") && !exempt.contains(&endpoint.metric)
+        });
+        let lines = of_bucket.map(|endpoint| {
+            let query = endpoint
                 .selected_by
                 .first()
-                .map_or(if own.id == "showPolicy" { "policy" } else { "" }, |parameter| {
+                .map_or(if endpoint.id == "showPolicy" { "policy" } else { "" }, |parameter| {
                     parameter.name
                 });
             format!(
                 "{} {}?{query}",
-                own.method,
-                own.path.replace("{bucket}", "b").replace(['{', '}'], "")
+                endpoint.method,
+                endpoint.path.replace("{bucket}", "b").replace(['{', '}'], "")
             )
         });
         let mut rejected = 0;

@@ -81,7 +81,10 @@ fn is_harmless(endpoint: &str, name: &str) -> bool {
 
 /// A value that changes the result, or is invalid, wherever the parameter is honoured.
 fn probe(endpoint: &str, name: &str) -> &'static str {
-    match (name, ALL.iter().find(|own| own.name == name).map(|own| own.values)) {
+    match (
+        name,
+        ALL.iter().find(|parameter| parameter.name == name).map(|parameter| parameter.values),
+    ) {
         ("policy", _) if endpoint == "showPolicy" => "false",
         ("prefix" | "start" | "end", _) => "kb",
         ("delimiter", _) => "k",
@@ -201,7 +204,9 @@ impl Fixture {
             "countPrefix" if extra.starts_with("prefix=") => ("dry_run".to_owned(), ""),
             "deletePrefix" => ("prefix=k".to_owned(), ""),
             "countPrefix" => ("prefix=k&dry_run".to_owned(), ""),
-            _ => (endpoint.selected_by.first().map_or("", |own| own.name).to_owned(), ""),
+            _ => {
+                (endpoint.selected_by.first().map_or("", |parameter| parameter.name).to_owned(), "")
+            }
         }
     }
 
@@ -284,10 +289,14 @@ async fn cross(every: usize) {
         token: String::new(),
         leases: Default::default(),
     };
-    let known = ALL.iter().filter(|own| own.place == "query").map(|own| own.name).chain(INTENTS);
+    let known = ALL
+        .iter()
+        .filter(|parameter| parameter.place == "query")
+        .map(|parameter| parameter.name)
+        .chain(INTENTS);
     let (mut wrong, mut cases) = (Vec::new(), 0);
     // A step of a move has a binary body, and no parameters.
-    let is_text = |own: &&Endpoint| own.metric != crate::endpoints::moves::METRIC;
+    let is_text = |endpoint: &&Endpoint| endpoint.metric != crate::endpoints::moves::METRIC;
     for endpoint in crate::endpoints::all().filter(is_text) {
         let (plain, _) = fixture.observe(endpoint, "").await;
         assert!(
@@ -299,19 +308,21 @@ async fn cross(every: usize) {
         );
         let untouched = masked(&fixture.export);
         let siblings = crate::endpoints::all()
-            .filter(|own| own.path == endpoint.path && own.method == endpoint.method);
-        let selectors: Vec<_> =
-            siblings.flat_map(|own| own.selected_by).map(|own| own.name).collect();
+            .filter(|sibling| sibling.path == endpoint.path && sibling.method == endpoint.method);
+        let selectors: Vec<_> = siblings
+            .flat_map(|sibling| sibling.selected_by)
+            .map(|parameter| parameter.name)
+            .collect();
         for name in known.clone().chain(UNRELATED).collect::<std::collections::BTreeSet<_>>() {
             let is_selector = selectors.contains(&name);
             if is_selector
                 && (endpoint.selected_by.is_empty()
-                    || endpoint.selected_by.iter().any(|own| own.name == name))
+                    || endpoint.selected_by.iter().any(|parameter| parameter.name == name))
             {
                 // That is another row, or this one.
                 continue;
             }
-            let is_own = endpoint.all_parameters().any(|own| own.name == name);
+            let is_own = endpoint.all_parameters().any(|parameter| parameter.name == name);
             cases += 1;
             if !is_own && cases % every != 0 {
                 continue;

@@ -19,14 +19,14 @@ async fn listen(edge: &HttpLayer) -> (String, watch::Sender<bool>) {
         edge.service.clone(),
         is_silent.clone(),
     );
-    let answer = move |request, origin| {
+    let handler = move |request, origin| {
         let (service, mut flag) = (service.clone(), flag.subscribe());
         async move {
             drop(flag.wait_for(|is_silent| !is_silent).await);
             service.respond(request, origin).await
         }
     };
-    tokio::spawn(serve(listener, None, 0, answer, std::future::pending()));
+    tokio::spawn(serve(listener, None, 0, handler, std::future::pending()));
     (url, is_silent)
 }
 
@@ -67,7 +67,7 @@ async fn a_worker_extends_retries_and_finishes_its_jobs_at_a_stop_timed() {
         ["slow", "poison", "good"].map(|name| runs
             .lock()
             .iter()
-            .filter(|own| *own == name)
+            .filter(|candidate| *candidate == name)
             .count()),
         [1, 5, 1]
     );
@@ -144,7 +144,7 @@ async fn a_worker_retries_a_job_whose_last_finishing_script_was_refused() {
         .expect("a refused job was lost")
         .unwrap();
     assert_eq!(
-        jobs.map(|(steps, _)| (steps, runs.lock().iter().filter(|own| *own == steps).count())),
+        jobs.map(|(steps, _)| (steps, runs.lock().iter().filter(|run| *run == steps).count())),
         jobs
     );
     assert_eq!(edge.request("GET /b/").await.body, "");

@@ -176,15 +176,15 @@ impl Config {
         if self.cluster_secret.is_none() {
             mistakes.push("--join needs --cluster-secret, the same on every node".to_owned());
         }
-        let own = self.peer_advertise();
-        if !self.join().iter().any(|address| address == own) {
+        let own_address = self.peer_advertise();
+        if !self.join().iter().any(|address| address == own_address) {
             mistakes.push(format!(
-                "--join does not name this node: add its own peer address `{own}`, or set \
+                "--join does not name this node: add its own peer address `{own_address}`, or set \
                  --peer-advertise to how the others reach it"
             ));
         }
-        if is_unspecified(own) {
-            mistakes.push(format!("peers cannot reach `{own}`: set --peer-advertise"));
+        if is_unspecified(own_address) {
+            mistakes.push(format!("peers cannot reach `{own_address}`: set --peer-advertise"));
         }
         if self.advertise.is_none() && is_unspecified(&self.listen) {
             mistakes.push(format!(

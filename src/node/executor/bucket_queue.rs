@@ -77,7 +77,7 @@ struct InFlight {
     id: CommandId,
     bytes: usize,
     queued: QueuedRequest,
-    answer: CallResult,
+    result: CallResult,
     /// Requests that read this command's writes and wrote nothing. They are answered after it.
     readers: Vec<(QueuedRequest, CallResult)>,
     /// Notified once it is applied, and dropped if it is lost.
@@ -237,21 +237,21 @@ impl BucketQueue {
     /// Keeps a request whose run has missed a row, and returns the requests to prefetch for: itself, or so many lines of its
     /// batch. Call it within the turn.
     pub(super) fn suspend(&self, mut queued: QueuedRequest, lines: usize) -> Vec<Request> {
-        let copy = |own: &mut QueuedRequest| {
-            std::mem::take(&mut own.may_prefetch).then(|| Request::clone(&own.request))
+        let copy = |queued: &mut QueuedRequest| {
+            std::mem::take(&mut queued.may_prefetch).then(|| Request::clone(&queued.request))
         };
-        let own = copy(&mut queued);
+        let first_copy = copy(&mut queued);
         let mut inner = self.inner.lock();
         if !queued.is_line() {
             inner.loading.push_back(queued);
-            return Vec::from_iter(own);
+            return Vec::from_iter(first_copy);
         }
         inner.waiting.put_back(queued);
         inner
             .waiting
             .next_lines()
             .take(lines)
-            .filter(|own| own.is_line())
+            .filter(|waiting| waiting.is_line())
             .filter_map(copy)
             .collect()
     }
@@ -263,10 +263,11 @@ impl BucketQueue {
     pub(super) fn resume(&self, run: u64, may_wait: bool) -> bool {
         let mut inner = self.inner.lock();
         let waits = may_wait && !inner.in_flight.is_empty() && inner.loading.len() < LOADING_MAX;
-        let position = inner.loading.iter().position(|own| own.run == run);
+        let position = inner.loading.iter().position(|waiting| waiting.run == run);
         if let Some(queued) = position.and_then(|position| inner.loading.remove(position)) {
             let first = &mut inner.waiting.singles.first;
-            let earlier = first.iter().take_while(|own| own.run > 0 && !own.is_line()).count();
+            let earlier =
+                first.iter().take_while(|waiting| waiting.run > 0 && !waiting.is_line()).count();
             first.insert(earlier, queued);
         }
         !waits && inner.wants_turn()
@@ -302,7 +303,7 @@ impl BucketQueue {
     pub(super) fn put_in_flight(
         &self,
         queued: QueuedRequest,
-        answer: CallResult,
+        result: CallResult,
         overlay: Overlay,
         id: CommandId,
         bytes: usize,
@@ -318,7 +319,7 @@ impl BucketQueue {
             id,
             bytes,
             queued,
-            answer,
+            result,
             readers: Vec::new(),
             observers: Vec::new(),
         });
@@ -330,7 +331,7 @@ impl BucketQueue {
     pub(super) fn hold_response(
         &self,
         queued: QueuedRequest,
-        answer: CallResult,
+        result: CallResult,
         overlay: Overlay,
     ) -> Option<(QueuedRequest, CallResult)> {
         let mut inner = self.inner.lock();
@@ -342,14 +343,14 @@ impl BucketQueue {
         inner.note_if_wasted(&queued);
         match inner.in_flight.back_mut() {
             Some(_) if mutant::is(Mutant::DirtyRead) => {
-                queued.respond(answer);
+                queued.respond(result);
                 None
             }
             Some(last) => {
-                last.readers.push((queued, answer));
+                last.readers.push((queued, result));
                 None
             }
-            None => Some((queued, answer)),
+            None => Some((queued, result)),
         }
     }
 
@@ -399,9 +400,9 @@ impl BucketQueue {
                 let term = id.term;
                 inner.note_if_wasted(&command.queued);
                 command.observers.into_iter().for_each(|observer| _ = observer.send(()));
-                command.queued.respond(at_revision(command.answer, revision));
-                for (queued, answer) in command.readers {
-                    confirm(Unconfirmed { term, queued, answer });
+                command.queued.respond(at_revision(command.result, revision));
+                for (queued, result) in command.readers {
+                    confirm(Unconfirmed { term, queued, result });
                 }
             }
             ProposalOutcome::Conflict => inner.fail(Some(command.queued), command.readers, None),
@@ -440,7 +441,10 @@ impl Inner {
     fn is_throttled(&self) -> bool {
         self.in_flight.len() >= IN_FLIGHT_THROTTLED
             && self.waiting.singles.has_departures(Instant::now)
-            && self.in_flight.front().is_some_and(|own| own.queued.begun.elapsed() > SLOW_COMMIT)
+            && self
+                .in_flight
+                .front()
+                .is_some_and(|command| command.queued.begun.elapsed() > SLOW_COMMIT)
     }
 
     fn has_room(&self) -> bool {
@@ -513,8 +517,8 @@ impl Inner {
 fn at_revision(result: CallResult, revision: u64) -> CallResult {
     match result {
         // An answer replayed for an idempotency key keeps the revision of the first call.
-        Ok(answer) if answer.idempotency_replayed => Ok(answer),
-        Ok(answer) => Ok(Response { revision, ..answer }),
+        Ok(response) if response.idempotency_replayed => Ok(response),
+        Ok(response) => Ok(Response { revision, ..response }),
         Err(failure) => Err(Failure::at(revision, failure.error)),
     }
 }

@@ -35,7 +35,7 @@ impl BucketQueues {
         let mut queues = self.0.lock();
         // Under both locks: a task that finds its queue marked as removed no longer finds it in the map.
         if queue.mark_removed()
-            && queues.get(&queue.bucket).is_some_and(|own| Arc::ptr_eq(own, queue))
+            && queues.get(&queue.bucket).is_some_and(|current| Arc::ptr_eq(current, queue))
         {
             queues.remove(&queue.bucket);
         }
@@ -61,7 +61,7 @@ mod tests {
         let queued =
             || QueuedRequest::of(BucketRequest::Maintenance(Maintenance::Sweep { rows: 1 }));
         let queue = queues.of(bucket);
-        let ((first, _answer), (second, _other)) = (queued(), queued());
+        let ((first, _response), (second, _other)) = (queued(), queued());
         assert!(matches!(queue.enqueue(first), Ok(Enqueued::Waits { schedule: true })));
         // Two tasks hold the queue, and both find it idle before either lets go: nobody looks again later.
         let other = queues.of(bucket);

@@ -39,7 +39,7 @@ impl Waiter for Task {
 pub struct DiskReads(FairQueue<(BucketId, bool), Task>);
 
 fn has_thread(queues: &Queues<(BucketId, bool), Task>, (bucket, _): (BucketId, bool)) -> bool {
-    queues.running(|(own, _)| own == bucket) < BUCKET_THREADS_MAX
+    queues.running(|(running, _)| running == bucket) < BUCKET_THREADS_MAX
 }
 
 impl DiskReads {

@@ -316,7 +316,7 @@ impl Executor {
         idempotency_key: Option<IdempotencyKey>,
     ) -> impl Future<Output = CallResult> {
         // The request is queued outside of the future, which would otherwise carry a copy of it.
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let trace = Trace::current();
         trace.iter().for_each(|trace| trace.reach(Stage::Queued));
         let queued = self.admit(bucket).and_then(|admitted| {
@@ -328,7 +328,7 @@ impl Executor {
         }
         async move {
             queued?;
-            answer
+            response
                 .await
                 .unwrap_or_else(|_| Err(Error::Unknown("the executor stopped".to_owned()).into()))
         }
@@ -382,9 +382,9 @@ impl Executor {
         &self,
         bucket: BucketId,
         calls: Vec<Call>,
-        answers: &ResponseQueue,
+        responses: &ResponseQueue,
     ) {
-        let mut calls = calls.into_iter().map(|call| (call, answers.add())).peekable();
+        let mut calls = calls.into_iter().map(|call| (call, responses.add())).peekable();
         let mut requests = VecDeque::new();
         while calls.peek().is_some() || !requests.is_empty() {
             while let Some(admitted) = calls.peek().and_then(|_| self.admit(bucket).ok()) {
@@ -395,7 +395,7 @@ impl Executor {
             if !requests.is_empty() {
                 self.enqueue_many(bucket, &mut requests);
             }
-            if answers.is_closed() {
+            if responses.is_closed() {
                 requests.into_iter().for_each(QueuedRequest::reject_not_leader);
                 let rejection = || Err(Error::NotLeader { leader: None }.into());
                 return calls.for_each(|(_, slot)| slot.respond(rejection()));
@@ -514,8 +514,8 @@ async fn confirm_responses(
         tokio::spawn(async move {
             let late = |_| Err(Error::Unknown(no_outcome()));
             let term = tokio::time::timeout(OUTCOME_TIME, confirmed).await.unwrap_or_else(late);
-            for answer in waiting {
-                answer.release(&term);
+            for response in waiting {
+                response.release(&term);
             }
         });
     }

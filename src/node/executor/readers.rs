@@ -155,7 +155,7 @@ impl Readers {
 
     fn work(self: &Arc<Self>) {
         let may_run = |queues: &Queues<_, _>, (bucket, is_rerun): Key| {
-            queues.running(|(own, _)| own == bucket) < self.bucket_max
+            queues.running(|(running, _)| running == bucket) < self.bucket_max
                 && !(is_rerun && queues.running(|(_, is_rerun)| is_rerun) >= self.bucket_max)
         };
         let mut vm = None;

@@ -133,9 +133,9 @@ impl QueuedRequest {
     pub(super) fn of(
         kind: kvdb_engine::eval::BucketRequest,
     ) -> (Self, oneshot::Receiver<CallResult>) {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let request = Request::new(kind, None, 0, Default::default);
-        (Self::new(request, 0, Reply::Single(reply), Admitted(Default::default())), answer)
+        (Self::new(request, 0, Reply::Single(reply), Admitted(Default::default())), response)
     }
 
     /// Returns true if a password hash was computed for this request, or a response fetched.
@@ -184,19 +184,19 @@ impl QueuedRequest {
         self.trace.iter().for_each(|trace| trace.reach(stage));
     }
 
-    pub(super) fn respond(self, mut answer: CallResult) {
+    pub(super) fn respond(self, mut result: CallResult) {
         self.reach(Stage::Committed);
         // A node passes such a call on to the next leader, which would fetch again without the client's knowledge.
         if self.has_fetched()
             && let Err(Failure {
                 error: error @ (Error::NotLeader { .. } | Error::NoLeader(_)),
                 ..
-            }) = &mut answer
+            }) = &mut result
         {
             let why = "the leader changed after `kvdb.fetch`; nothing was written, and a retry fetches again";
             *error = Error::Overloaded(why.to_owned());
         }
-        self.reply.send(answer);
+        self.reply.send(result);
     }
 
     /// Answers a request that came before a time, although its outcome is not known. If it has not begun, it never runs. A
@@ -228,7 +228,7 @@ impl Waiter for QueuedRequest {
 pub(super) struct Unconfirmed {
     pub(super) term: u64,
     pub(super) queued: QueuedRequest,
-    pub(super) answer: CallResult,
+    pub(super) result: CallResult,
 }
 
 impl Unconfirmed {
@@ -236,7 +236,7 @@ impl Unconfirmed {
     /// one leader all the time.
     pub(super) fn release(self, confirmed: &Result<u64>) {
         match confirmed {
-            Ok(term) if *term == self.term => self.queued.respond(self.answer),
+            Ok(term) if *term == self.term => self.queued.respond(self.result),
             Ok(_) => self.queued.reject_not_leader(),
             Err(error) => self.queued.respond(Err(error.clone().into())),
         }
@@ -280,10 +280,13 @@ mod tests {
         for (confirmed, expected) in
             [(Ok(7), Ok(200)), (Ok(8), Err(not_leader())), (Err(cut_off.clone()), Err(cut_off))]
         {
-            let (queued, mut answer) = coordinate(Action::Push);
-            Unconfirmed { term: 7, queued, answer: Ok(Response::text("")) }.release(&confirmed);
-            let answer = answer.try_recv().unwrap();
-            assert_eq!(answer.map(|own| own.status).map_err(|failure| failure.error), expected);
+            let (queued, mut result) = coordinate(Action::Push);
+            Unconfirmed { term: 7, queued, result: Ok(Response::text("")) }.release(&confirmed);
+            let result = result.try_recv().unwrap();
+            assert_eq!(
+                result.map(|response| response.status).map_err(|failure| failure.error),
+                expected
+            );
         }
     }
 
@@ -313,13 +316,13 @@ mod tests {
 
     #[test]
     fn a_caller_that_leaves_is_noticed() {
-        let (mut queued, answer) = coordinate(Action::Push);
-        let signs = |own: &mut QueuedRequest| {
-            let is_closed = own.reply.closed().now_or_never().is_some();
-            [is_closed, Waiter::has_left(own), own.is_abandoned(), !own.reply.may_begin()]
+        let (mut queued, response) = coordinate(Action::Push);
+        let signs = |queued: &mut QueuedRequest| {
+            let is_closed = queued.reply.closed().now_or_never().is_some();
+            [is_closed, Waiter::has_left(queued), queued.is_abandoned(), !queued.reply.may_begin()]
         };
         assert_eq!(signs(&mut queued), [false; 4]);
-        drop(answer);
+        drop(response);
         assert_eq!(signs(&mut queued), [true; 4]);
     }
 

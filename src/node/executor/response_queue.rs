@@ -52,8 +52,8 @@ impl Default for Shared {
 }
 
 /// Returns true if the answer says that this call and all behind it must go to another node.
-pub fn is_rejection(answer: &CallResult) -> bool {
-    answer.as_ref().is_err_and(|failure| {
+pub fn is_rejection(result: &CallResult) -> bool {
+    result.as_ref().is_err_and(|failure| {
         matches!(failure.error, Error::NotLeader { .. } | Error::NoLeader(_) | Error::AskAnother(_))
     })
 }
@@ -63,19 +63,19 @@ struct Slots {
     /// The number of the first slot.
     first: u64,
     /// The answers from there on; `None` while a call has none.
-    answers: VecDeque<Option<CallResult>>,
+    responses: VecDeque<Option<CallResult>>,
 }
 
 impl Slots {
     /// Prepares a refusal at the front to be taken. Returns false while a call behind it has no answer.
     fn settle_rejection(&mut self) -> bool {
-        if self.answers.iter().any(Option::is_none) {
+        if self.responses.iter().any(Option::is_none) {
             return false;
         }
-        let may_have_run = |answer: &CallResult| {
-            !is_rejection(answer)
+        let may_have_run = |result: &CallResult| {
+            !is_rejection(result)
                 && !matches!(
-                    answer,
+                    result,
                     Err(Failure {
                         error: Error::Invalid(_)
                             | Error::IndexRejected { .. }
@@ -85,11 +85,11 @@ impl Slots {
                     })
                 )
         };
-        let last = self.answers.iter().rposition(|answer| answer.iter().any(may_have_run));
-        let overtaken = self.answers.iter_mut().take(last.unwrap_or(0)).flatten();
-        for answer in overtaken.filter(|answer| is_rejection(answer)) {
+        let last = self.responses.iter().rposition(|result| result.iter().any(may_have_run));
+        let overtaken = self.responses.iter_mut().take(last.unwrap_or(0)).flatten();
+        for result in overtaken.filter(|result| is_rejection(result)) {
             let text = "the leader changed during this call, which wrote nothing: send it again";
-            *answer = Err(Error::Overloaded(text.to_owned()).into());
+            *result = Err(Error::Overloaded(text.to_owned()).into());
         }
         true
     }
@@ -99,24 +99,24 @@ impl ResponseQueue {
     /// Adds a slot for the next call.
     pub(super) fn add(&self) -> Slot {
         let mut slots = self.0.slots.lock();
-        slots.answers.push_back(None);
-        let number = slots.first + slots.answers.len() as u64 - 1;
+        slots.responses.push_back(None);
+        let number = slots.first + slots.responses.len() as u64 - 1;
         Slot { queue: Arc::clone(&self.0), number, is_answered: false }
     }
 
     /// Answers the next call at once: it does not run.
-    pub fn push(&self, answer: CallResult) {
-        self.add().respond(answer);
+    pub fn push(&self, result: CallResult) {
+        self.add().respond(result);
     }
 
     /// Takes the answers at the front that are ready. A refusal is the last one.
     pub fn take_ready(&self, taken: &mut Vec<CallResult>) {
         let mut slots = self.0.slots.lock();
-        while let Some(Some(answer)) = slots.answers.front() {
-            if is_rejection(answer) && !slots.settle_rejection() {
+        while let Some(Some(result)) = slots.responses.front() {
+            if is_rejection(result) && !slots.settle_rejection() {
                 return;
             }
-            taken.extend(slots.answers.pop_front().flatten());
+            taken.extend(slots.responses.pop_front().flatten());
             slots.first += 1;
             if taken.last().is_some_and(is_rejection) {
                 return;
@@ -147,7 +147,7 @@ impl ResponseQueue {
 }
 
 fn size(result: &CallResult) -> usize {
-    result.as_ref().map_or(0, |answer| answer.body.len())
+    result.as_ref().map_or(0, |response| response.body.len())
 }
 
 impl Drop for ResponseQueue {
@@ -192,19 +192,19 @@ impl Slot {
         self.queue.bytes.fetch_add(size(result), Ordering::Relaxed);
     }
 
-    pub(super) fn respond(mut self, answer: CallResult) {
-        self.put(answer);
+    pub(super) fn respond(mut self, result: CallResult) {
+        self.put(result);
     }
 
-    fn put(&mut self, answer: CallResult) {
+    fn put(&mut self, result: CallResult) {
         self.is_answered = true;
-        if is_rejection(&answer) {
+        if is_rejection(&result) {
             self.queue.closed_from.fetch_min(self.number, Ordering::Relaxed);
         }
         let mut slots = self.queue.slots.lock();
         let index = usize::try_from(self.number - slots.first).unwrap_or(usize::MAX);
-        if let Some(slot) = slots.answers.get_mut(index) {
-            *slot = Some(answer);
+        if let Some(slot) = slots.responses.get_mut(index) {
+            *slot = Some(result);
         }
         drop(slots);
         if index == 0 || self.is_closed() {
@@ -230,8 +230,8 @@ mod tests {
     fn taken(queue: &ResponseQueue) -> Vec<String> {
         let mut taken = Vec::new();
         queue.take_ready(&mut taken);
-        let shown = |answer: CallResult| match answer {
-            Ok(answer) => String::from_utf8(answer.body.to_vec()).unwrap(),
+        let shown = |result: CallResult| match result {
+            Ok(response) => String::from_utf8(response.body.to_vec()).unwrap(),
             Err(failure) => failure.error.to_string(),
         };
         taken.into_iter().map(shown).collect()

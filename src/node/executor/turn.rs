@@ -264,8 +264,8 @@ impl Turn<'_> {
         wake.after_run(&executor.agenda, bucket);
         executor.features.keep_caches(&mut overlay, bucket, term);
         match output {
-            Output::Wrote(written, answer) => self.propose(queued, answer, written, wake, overlay),
-            Output::Read(answer) => self.respond_to_read(term, queued, answer, overlay),
+            Output::Wrote(written, result) => self.propose(queued, result, written, wake, overlay),
+            Output::Read(result) => self.respond_to_read(term, queued, result, overlay),
             Output::Suspended(work) => {
                 self.queue.return_overlay(overlay);
                 executor.suspend(self.queue, queued, work);
@@ -291,7 +291,7 @@ impl Turn<'_> {
     fn propose(
         &self,
         queued: QueuedRequest,
-        answer: CallResult,
+        result: CallResult,
         written: Written,
         wake: Wake,
         mut overlay: Overlay,
@@ -308,7 +308,7 @@ impl Turn<'_> {
             && matches!(written.command.effect, Effect::Write(_));
         written.add_to(&mut overlay);
         let revision = overlay.revision();
-        let Some(is_first) = self.queue.put_in_flight(queued, answer, overlay, id, payload.len())
+        let Some(is_first) = self.queue.put_in_flight(queued, result, overlay, id, payload.len())
         else {
             return;
         };
@@ -345,15 +345,15 @@ impl Turn<'_> {
         &self,
         term: u64,
         queued: QueuedRequest,
-        answer: CallResult,
+        result: CallResult,
         overlay: Overlay,
     ) {
-        if answer.is_err() && mutant::is(Mutant::ErrorNotConfirmed) {
+        if result.is_err() && mutant::is(Mutant::ErrorNotConfirmed) {
             self.queue.return_overlay(overlay);
-            return queued.respond(answer);
+            return queued.respond(result);
         }
-        if let Some((queued, answer)) = self.queue.hold_response(queued, answer, overlay) {
-            confirm(self.executor, Unconfirmed { term, queued, answer });
+        if let Some((queued, result)) = self.queue.hold_response(queued, result, overlay) {
+            confirm(self.executor, Unconfirmed { term, queued, result });
         }
     }
 }

@@ -73,15 +73,15 @@ impl Group {
         &self,
         name: &BucketName,
         calls: Vec<Call>,
-        answers: &ResponseQueue,
+        responses: &ResponseQueue,
     ) {
         let found = async {
             self.ready().await?;
             self.bucket_id(name).await
         };
         match found.await {
-            Ok(bucket) => self.0.executor.execute_in_order(bucket, calls, answers).await,
-            Err(error) => calls.iter().for_each(|_| answers.push(Err(error.clone().into()))),
+            Ok(bucket) => self.0.executor.execute_in_order(bucket, calls, responses).await,
+            Err(error) => calls.iter().for_each(|_| responses.push(Err(error.clone().into()))),
         }
     }
 

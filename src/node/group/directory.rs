@@ -18,17 +18,17 @@ impl Group {
         idempotency_key: Option<IdempotencyKey>,
     ) -> CallResult {
         self.ready().await?;
-        let mut answer = self
+        let mut response = self
             .run(DIRECTORY, BucketRequest::CreateBucket(name, policy.into()), idempotency_key)
             .await?;
-        if answer.idempotency_replayed {
+        if response.idempotency_replayed {
             let created =
-                self.local_meta(&BucketName::parse(&String::from_utf8_lossy(&answer.body))?)?;
+                self.local_meta(&BucketName::parse(&String::from_utf8_lossy(&response.body))?)?;
             // The first revision is the bucket's number, which is known only once the creation is applied.
-            answer.revision =
+            response.revision =
                 created.as_ref().map_or(0, |(id, meta)| id.0.max(meta.placement().history_start));
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// Binds a host to a bucket, or removes it; only on the leader.

@@ -70,8 +70,8 @@ impl Group {
     pub async fn replace_state(&self) -> Result<u64> {
         let leader = self.other_leader()?;
         let fetch = async {
-            let answer = self.0.host.peers.download(&leader, CHECKPOINT).await?;
-            Ok((answer.headers().clone(), Box::pin(answer.bytes_stream())))
+            let response = self.0.host.peers.download(&leader, CHECKPOINT).await?;
+            Ok((response.headers().clone(), Box::pin(response.bytes_stream())))
         };
         let last = self.0.raft.replace_state(fetch).await?;
         // Neither the last check nor one that is under way says anything of the new data.

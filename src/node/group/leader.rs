@@ -76,7 +76,7 @@ impl Group {
         let (leader, began) = (self.other_leader()?, Instant::now());
         tokio::select! {
             biased;
-            answer = self.0.host.peers.forward(&leader, request) => answer,
+            response = self.0.host.peers.forward(&leader, request) => response,
             () = self.replaced_for_good(leader.id, began) => {
                 Err(Error::Unknown("another node leads, and the old leader is silent".to_owned()))
             }
@@ -100,9 +100,9 @@ impl Group {
         let mut others = self.0.raft.members();
         others.retain(|member| member.id != self.0.host.identity.node_id);
         let ask = async |member: &MemberInfo| {
-            let answer = self.0.host.peers.forward_singly(member, request.clone());
+            let response = self.0.host.peers.forward_singly(member, request.clone());
             let late = |_| Err(Error::NoLeader(format!("node {} does not answer", member.id)));
-            tokio::time::timeout(OTHERS_TIMEOUT, answer).await.unwrap_or_else(late)
+            tokio::time::timeout(OTHERS_TIMEOUT, response).await.unwrap_or_else(late)
         };
         join_all(others.iter().map(ask)).await
     }
@@ -137,7 +137,7 @@ impl Group {
         let leader = self.other_leader()?;
         tokio::select! {
             biased;
-            answer = self.0.host.peers.request_member(&leader, path, question) => answer,
+            response = self.0.host.peers.request_member(&leader, path, question) => response,
             () = self.replaced(leader.id) => Err(Error::NotLeader { leader: None }),
         }
     }

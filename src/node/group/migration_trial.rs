@@ -28,18 +28,18 @@ pub struct Trial {
 impl Trial {
     fn add(&mut self, key: Bytes, run: DryRun, error: Option<String>) {
         let expiry_changes = run.expiries.iter().filter(|(_, is_changed)| *is_changed).count();
-        let own = TriedCounts {
+        let added = TriedCounts {
             tried: 1,
             writing: (!run.writes.is_empty()).into(),
             failing: error.is_some().into(),
             expiry_changes: expiry_changes as u64,
         };
         let kinds = |counts: TriedCounts| [counts.writing, counts.failing, counts.expiry_changes];
-        let mut kinds = kinds(own).into_iter().zip(kinds(self.counts));
-        if kinds.any(|(own, earlier)| own > 0 && earlier < EXAMPLES_MAX) {
+        let mut kinds = kinds(added).into_iter().zip(kinds(self.counts));
+        if kinds.any(|(new, earlier)| new > 0 && earlier < EXAMPLES_MAX) {
             self.examples.push((key, run, error));
         }
-        self.counts += own;
+        self.counts += added;
     }
 }
 
@@ -66,9 +66,9 @@ impl Group {
                 let (report, took) = self.0.readers.run(prepared, txn, false).await?;
                 let mut report = self.try_commit(report, origin).await?;
                 let verdict =
-                    report.result.as_mut().map_err(|error| error.clone()).and_then(|answer| {
-                        answer.body = report.secrets.mask(&answer.body).into_owned().into();
-                        check_migrated(&migration, answer, &report.txn)
+                    report.result.as_mut().map_err(|error| error.clone()).and_then(|response| {
+                        response.body = report.secrets.mask(&response.body).into_owned().into();
+                        check_migrated(&migration, response, &report.txn)
                     });
                 let error = match verdict {
                     Ok(()) => None,

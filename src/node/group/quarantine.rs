@@ -78,14 +78,14 @@ impl Group {
     /// index of its last entry. Separate reads could pair that index with the view from before the replay.
     pub(super) fn own_view(&self) -> (SharedView, Option<u64>) {
         match self.rescued() {
-            Some(own) => (own.view.clone(), Some(own.index)),
+            Some(rescued) => (rescued.view.clone(), Some(rescued.index)),
             None => (self.0.state.view(), None),
         }
     }
 
     /// The last entry that the exports of a quarantined node include.
     pub(crate) fn rescued_index(&self) -> Option<u64> {
-        self.rescued().map(|own| own.index)
+        self.rescued().map(|rescued| rescued.index)
     }
 
     fn rescued(&self) -> Option<&WholeLog> {

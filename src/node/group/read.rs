@@ -320,8 +320,8 @@ impl Group {
 
     /// Notes if the leader refuses this node as a member. A removed node learns it only so: nobody sends it the log
     /// entry that removes it.
-    pub(super) fn note_removal(&self, answer: Result<ReadIndex>) -> Result<ReadIndex> {
-        match answer {
+    pub(super) fn note_removal(&self, result: Result<ReadIndex>) -> Result<ReadIndex> {
+        match result {
             Ok(index) => {
                 self.0.removed.store(false, Ordering::Relaxed);
                 Ok(index)

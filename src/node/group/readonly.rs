@@ -42,7 +42,7 @@ pub struct DryRun {
     /// The lines that it logged.
     pub log: Vec<String>,
     /// The writes that it was refused.
-    pub refused_writes: RejectedWrites,
+    pub rejected_writes: RejectedWrites,
     pub cost: script::Cost,
     /// Its most expensive lines.
     pub lines: Vec<LineCost>,
@@ -152,14 +152,15 @@ impl Group {
         };
         let (is_void, stats) = (report.is_void(&call), &self.0.script_stats);
         let has_logged = report.has_logged;
-        let Report { txn, mut result, refused_writes, handoff, observed, cost, .. } = report;
+        let Report { txn, mut result, rejected_writes, handoff, observed, cost, .. } = report;
         if !is_void {
-            result = stats.failures.note(&stats.logs, &call, &caller, &txn, result, refused_writes);
+            result =
+                stats.failures.note(&stats.logs, &call, &caller, &txn, result, rejected_writes);
         }
         ViewRun {
             bucket,
             result: result
-                .map(|answer| Response { revision, ..answer })
+                .map(|response| Response { revision, ..response })
                 .map_err(|error| Failure::at(revision, error)),
             watched: if let Some(Handoff::Watch(prefix)) = handoff { Some(prefix) } else { None },
             inputs: observed.inputs,
@@ -248,7 +249,7 @@ impl DryRun {
     /// Describes a run, and gives its transaction back.
     pub(super) fn of(report: Report, took: Duration) -> Result<(Self, Transaction)> {
         let Report {
-            txn, result, cost, log, refused_writes, secrets, lines, unkept_modules, ..
+            txn, result, cost, log, rejected_writes, secrets, lines, unkept_modules, ..
         } = report;
         let run = DryRun {
             revision: txn.read_revision(),
@@ -258,7 +259,7 @@ impl DryRun {
             expiries: expiries(&txn)?,
             jobs: job_writes(&txn, &secrets)?,
             log,
-            refused_writes,
+            rejected_writes,
             cost,
             lines,
             unkept_modules,
@@ -269,9 +270,9 @@ impl DryRun {
 
     /// Masks secrets in the parts that the script has made.
     fn masked(mut self, secrets: &Secrets) -> Self {
-        let body = self.result.iter_mut().map(|answer| {
-            answer.headers.iter_mut().for_each(|(_, value)| secrets.mask_text(value));
-            &mut answer.body
+        let body = self.result.iter_mut().map(|response| {
+            response.headers.iter_mut().for_each(|(_, value)| secrets.mask_text(value));
+            &mut response.body
         });
         let writes = self.writes.iter_mut().flat_map(|(key, value)| value.iter_mut().chain([key]));
         for bytes in body.chain(&mut self.reads).chain(writes) {

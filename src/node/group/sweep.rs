@@ -119,7 +119,7 @@ impl Group {
         let catalog = store::meta(&*view, bucket)?
             .map(|meta| transaction::in_any_state(view, bucket, &meta, 0).catalog());
         let has_triggers =
-            catalog.transpose()?.flatten().is_some_and(|own| !own.triggers.is_empty());
+            catalog.transpose()?.flatten().is_some_and(|catalog| !catalog.triggers.is_empty());
         let each = if has_triggers { TRIGGERED_ROWS_MAX } else { SWEEP_ROWS_MAX };
         let rows = rows.min(IN_FLIGHT_ROWS_MAX / SWEEP_ROWS_MAX * each);
         let commands = rows.div_ceil(each);

@@ -78,11 +78,11 @@ pub(super) async fn announce(node: &Node, Announced { rounds, warned }: &mut Ann
 
 /// Another member with this node's URL. One with its peer address too is the lost node that it replaces.
 fn same_url(node: &Node) -> Option<NodeId> {
-    let own = node.0.host.identity.node_id;
+    let own_id = node.0.host.identity.node_id;
     let (members, own_addr) = (node.group().raft().members(), hello(node).peer_addr);
     members
         .into_iter()
-        .filter(|other| other.id != own && other.peer.peer_addr != own_addr)
+        .filter(|other| other.id != own_id && other.peer.peer_addr != own_addr)
         .find(|other| other.peer.url == node.0.url)
         .map(|other| other.id)
 }
@@ -90,8 +90,8 @@ fn same_url(node: &Node) -> Option<NodeId> {
 /// This node's introduction, if it is a member and the membership has other addresses.
 fn new_addresses(node: &Node) -> Option<Hello> {
     let recorded = node.group().raft().recorded_member(node.0.host.identity.node_id).ok()?.peer;
-    let own = hello(node);
-    (peer(own.clone()) != recorded).then_some(own)
+    let own_hello = hello(node);
+    (peer(own_hello.clone()) != recorded).then_some(own_hello)
 }
 
 /// Tells the addresses to all members, at the addresses known of them and at those in `join`. Fails if no member has reached
@@ -105,17 +105,17 @@ async fn tell(node: &Node, hello: &Hello, join: &[String]) -> Result<()> {
     let ask =
         async |address: &String| node.0.host.peers.request::<_, ()>(address, MOVED, hello).await;
     // Some may be gone, or not there yet: one that has reached this node is enough.
-    let answers = join_all(addresses.iter().map(ask)).await;
-    if let Some(why) = answers
+    let responses = join_all(addresses.iter().map(ask)).await;
+    if let Some(why) = responses
         .iter()
-        .filter_map(|answer| answer.as_ref().err())
+        .filter_map(|response| response.as_ref().err())
         .find(|why| matches!(why, Error::CopiedNode(_)))
     {
         node.0.host.fail(&why.to_string());
         return Err(why.clone());
     }
-    if let Some(why) = answers.iter().find_map(|answer| answer.as_ref().err())
-        && !answers.iter().any(Result::is_ok)
+    if let Some(why) = responses.iter().find_map(|response| response.as_ref().err())
+        && !responses.iter().any(Result::is_ok)
         && !is_alone
     {
         return Err(why.clone());

@@ -28,7 +28,9 @@ impl Node {
             meta.now > limit && meta.placement().is_serving()
         };
         let scan = move || {
-            store::each_bucket(&*view).filter(|own| own.as_ref().map_or(true, is_ahead)).collect()
+            store::each_bucket(&*view)
+                .filter(|bucket| bucket.as_ref().map_or(true, is_ahead))
+                .collect()
         };
         tokio::task::spawn_blocking(scan)
             .await
@@ -68,7 +70,7 @@ impl Node {
             })
         };
         if self.clock().read().0.stepped()
-            || self.group().raft().members().iter().any(|own| has_step(own.id))
+            || self.group().raft().members().iter().any(|member| has_step(member.id))
         {
             let why = "a node has not followed a step of its clock yet: check the clocks, restart the nodes, and try again";
             return Err(Error::Conflict(why.to_owned()));

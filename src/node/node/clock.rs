@@ -34,7 +34,7 @@ impl Node {
 /// The time of the newest write in a state, if it has one.
 pub(super) async fn newest_write(view: SharedView) -> Option<i64> {
     let scan = move || {
-        let times = store::each_bucket(&*view).map_while(Result::ok).map(|(_, own)| own.now);
+        let times = store::each_bucket(&*view).map_while(Result::ok).map(|(_, meta)| meta.now);
         times.filter(|time| *time > 0).max().map(u64::cast_signed)
     };
     tokio::task::spawn_blocking(scan).await.ok()?
@@ -178,12 +178,12 @@ impl Rounds {
 async fn poll(node: &Node, voter: &MemberInfo) -> Option<(NodeId, Clocks)> {
     let (_, sent) = node.clock().read();
     let asked = node.0.host.peers.request_member::<_, Clocks>(voter, CLOCK, &());
-    let answer = tokio::time::timeout(node.group().raft().with_distance(ASK_TIMEOUT), asked)
+    let response = tokio::time::timeout(node.group().raft().with_distance(ASK_TIMEOUT), asked)
         .await
         .ok()?
         .ok()?;
     let (_, received) = node.clock().read();
-    Some((voter.id, answer.from(sent.midpoint(received))))
+    Some((voter.id, response.from(sent.midpoint(received))))
 }
 
 fn tell(node: &Node, skew: Option<Skew>) {

@@ -169,7 +169,7 @@ impl Run {
         self.wait(|| {
             let members = raft.members().into_iter();
             let fetched =
-                members.filter_map(|own| self.node.report_of(own.id)?.fetched_index).max();
+                members.filter_map(|member| self.node.report_of(member.id)?.fetched_index).max();
             let is_needed =
                 fetched.is_some_and(|index| (raft.status().purged_index..last).contains(&index));
             Ok(Pending::unless(ignore_backup || !is_needed && !raft.holds_log(last), BACKUP))
@@ -243,8 +243,10 @@ impl Run {
     /// Fails if a later compaction has begun, or the node stops.
     fn report(&self, step: Option<String>, failure: Option<String>) -> Result<()> {
         let is_current = self.node.0.compaction.send_if_modified(|last| {
-            let own = last.as_mut().filter(|last| last.index == self.index);
-            own.map(|own| (own.step, own.failure) = (step, failure)).is_some()
+            let current = last.as_mut().filter(|last| last.index == self.index);
+            current
+                .map(|compaction| (compaction.step, compaction.failure) = (step, failure))
+                .is_some()
         });
         if is_current && !self.node.is_stopping() {
             Ok(())

@@ -138,20 +138,20 @@ impl Node {
         }
         let own = Finding { digest: &check.digest, mismatch };
         let members = self.group().raft().members();
-        let answers: Vec<Option<About>> = members
+        let reports: Vec<Option<About>> = members
             .iter()
             .filter(|member| member.voter && member.id != self.id())
-            .map(|voter| self.last_response_of(voter.id).map(|answer| answer.about))
+            .map(|voter| self.last_response_of(voter.id).map(|response| response.about))
             .collect();
         let votes = members.iter().any(|member| member.voter && member.id == self.id());
-        let others = answers.iter().map(|about| {
+        let others = reports.iter().map(|about| {
             let about = about.as_ref().filter(|about| about.checked_index == Some(check.index))?;
             let (digest, mismatch) = (about.digest.as_deref()?, about.mismatch.as_deref()?);
             Some(Finding { digest, mismatch })
         });
         let voters: Vec<_> = votes.then_some(Some(own)).into_iter().chain(others).collect();
         let state = match judge(own, &voters) {
-            Verdict::Open => return self.give_up_waiting(&check, &answers),
+            Verdict::Open => return self.give_up_waiting(&check, &reports),
             Verdict::Sound => {
                 tracing::info!(index = check.index, "the data is sound");
                 DataState::Sound
@@ -176,11 +176,11 @@ impl Node {
     }
 
     /// Ends the wait for the results of others once no voter counts any more: one may be gone.
-    fn give_up_waiting(&self, check: &Check, answers: &[Option<About>]) {
+    fn give_up_waiting(&self, check: &Check, reports: &[Option<About>]) {
         let counts =
             |about: &About| about.checked_index == Some(check.index) && about.mismatch.is_none();
         let mut judgement = self.0.judgement.lock();
-        if answers.iter().flatten().any(counts) {
+        if reports.iter().flatten().any(counts) {
             judgement.stuck_since = None;
             return;
         }
@@ -214,7 +214,7 @@ impl Node {
 
     /// Fails if a member's data is damaged: it would hand leadership on at once.
     pub fn check_sound(&self, id: NodeId) -> Result<()> {
-        match self.last_response_of(id).and_then(|answer| answer.about.data) {
+        match self.last_response_of(id).and_then(|response| response.about.data) {
             Some(DataState::Damaged | DataState::Renewing) => Err(Error::Conflict(format!(
                 "the data of node {id} is corrupt, so it cannot lead: resync it with `kvdb cluster renew` first"
             ))),

@@ -86,7 +86,7 @@ impl Node {
 
     /// The last answer of a member.
     pub(super) fn last_response_of(&self, id: NodeId) -> Option<LastResponse> {
-        self.0.answers.last.read().get(&id).cloned()
+        self.0.responses.last.read().get(&id).cloned()
     }
 
     /// The last report of a member, or the current one of this node.
@@ -94,20 +94,20 @@ impl Node {
         if id == self.id() {
             Some(self.about())
         } else {
-            self.last_response_of(id).map(|answer| answer.about)
+            self.last_response_of(id).map(|response| response.about)
         }
     }
 
     /// Time since this node last heard from a member, be it an answer here or to Raft; `None` if it never did.
     pub(super) fn silence_of(&self, id: NodeId) -> Option<Duration> {
         let as_leader = self.group().raft().followers().get(&id).and_then(|member| member.silence);
-        let here = self.last_response_of(id).map(|answer| answer.at.elapsed());
+        let here = self.last_response_of(id).map(|response| response.at.elapsed());
         as_leader.into_iter().chain(here).min()
     }
 
     /// The same; of a member that this node never heard from, the time since the first request to it.
     pub fn silence_at_least(&self, id: NodeId) -> Duration {
-        let since_asked = || self.0.answers.first_asked.read().get(&id).map(Instant::elapsed);
+        let since_asked = || self.0.responses.first_asked.read().get(&id).map(Instant::elapsed);
         self.silence_of(id).or_else(since_asked).unwrap_or_default()
     }
 }
@@ -116,23 +116,23 @@ impl Node {
 pub(super) async fn poll_all(node: &Node) {
     let members = node.group().raft().members();
     node.0
-        .answers
+        .responses
         .first_asked
         .write()
         .retain(|id, _| members.iter().any(|member| member.id == *id));
     for member in &members {
-        node.0.answers.first_asked.write().entry(member.id).or_insert_with(Instant::now);
+        node.0.responses.first_asked.write().entry(member.id).or_insert_with(Instant::now);
     }
     // Stored as they arrive: they would grow old while a silent member times out.
     let poll = async |member: &MemberInfo| {
-        let answer = poll(node, member).await;
-        let mut last = node.0.answers.last.write();
-        last.extend(answer);
-        let avoiding = last.iter().filter(|(_, answer)| answer.about.condition.avoids_leading);
+        let response = poll(node, member).await;
+        let mut last = node.0.responses.last.write();
+        last.extend(response);
+        let avoiding = last.iter().filter(|(_, response)| response.about.condition.avoids_leading);
         *node.0.host.avoiding_leading.lock() = avoiding.map(|(id, _)| *id).collect();
     };
     join_all(members.iter().map(poll)).await;
-    node.0.answers.last.write().retain(|id, _| members.iter().any(|member| member.id == *id));
+    node.0.responses.last.write().retain(|id, _| members.iter().any(|member| member.id == *id));
 }
 
 async fn poll(node: &Node, member: &MemberInfo) -> Option<(NodeId, LastResponse)> {

@@ -98,7 +98,7 @@ struct Inner {
     /// True once this node has applied what the leader had when it entered.
     caught_up: AtomicBool,
     /// The last answers of the members about themselves.
-    answers: members::LastResponses,
+    responses: members::LastResponses,
     /// The state of the backup, if this node keeps one.
     backup: Mutex<Option<BackupRecord>>,
     /// The current warnings, by kind.
@@ -161,8 +161,8 @@ impl Node {
             bucket: bucket.clone(),
             credential: credential.clone(),
         };
-        let answer: TicketResponse = self.group().request_leader(TICKET, &request).await?;
-        answer.into()
+        let response: TicketResponse = self.group().request_leader(TICKET, &request).await?;
+        response.into()
     }
 
     async fn issue_own_ticket(

@@ -100,8 +100,8 @@ pub(super) async fn introductions(peers: &PeerClient, config: &Config) -> Vec<He
 
 /// This node's place among those that found a cluster together.
 fn position(config: &Config) -> NodeId {
-    let own = config.peer_advertise();
-    let found = config.join().iter().zip(1..).find(|(address, _)| *address == own);
+    let own_address = config.peer_advertise();
+    let found = config.join().iter().zip(1..).find(|(address, _)| *address == own_address);
     found.map_or(1, |(_, position)| position)
 }
 

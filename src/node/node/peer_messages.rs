@@ -174,8 +174,8 @@ impl From<std::result::Result<String, Failure>> for TicketResponse {
 }
 
 impl From<TicketResponse> for std::result::Result<String, Failure> {
-    fn from(answer: TicketResponse) -> Self {
-        match answer {
+    fn from(response: TicketResponse) -> Self {
+        match response {
             TicketResponse::Issued(ticket) => Ok(ticket),
             TicketResponse::Refused { error, revision } => {
                 Err(Failure { error: error.into(), revision })

@@ -71,14 +71,14 @@ impl Node {
     }
 
     fn check_other_leader(&self, id: NodeId) -> std::result::Result<(), NoWrites> {
-        let Some(answer) = self.last_response_of(id).filter(LastResponse::is_recent) else {
+        let Some(response) = self.last_response_of(id).filter(LastResponse::is_recent) else {
             return Err(NoWrites::Other(format!(
                 "no quorum: the leader, node {id}, is silent, and no other can be elected: start the silent nodes, or \
                  mend the network between them"
             )));
         };
-        match answer.about.leads {
-            true => answer.about.commits_nothing.map(NoWrites::of_report).map_or(Ok(()), Err),
+        match response.about.leads {
+            true => response.about.commits_nothing.map(NoWrites::of_report).map_or(Ok(()), Err),
             false => Err(NoWrites::Other(format!(
                 "no quorum: election in progress, of node {id} or another"
             ))),

@@ -69,7 +69,7 @@ impl DroppedIndexes {
             if let Some(meta) = store::meta(&**view, bucket)? {
                 let mut txn = transaction::in_any_state(view.clone(), bucket, &meta, 0);
                 let dropped = erasure::dropped_indexes(&mut txn)?;
-                if dropped.iter().any(|(own, _)| *own == number) {
+                if dropped.iter().any(|(dropped_number, _)| *dropped_number == number) {
                     return Ok(Some(dropped.into_iter().flat_map(|(_, next)| next).collect()));
                 }
             }

@@ -26,8 +26,9 @@ impl Node {
         poll_all(self).await;
         let members = self.group().raft().members();
         let voters = members.iter().filter(|member| member.voter);
-        let answers = |id| self.silence_of(id).is_some_and(|silence| silence <= asked.elapsed());
-        let others = voters.clone().filter(|voter| voter.id != self.id() && answers(voter.id));
+        let is_reachable =
+            |id| self.silence_of(id).is_some_and(|silence| silence <= asked.elapsed());
+        let others = voters.clone().filter(|voter| voter.id != self.id() && is_reachable(voter.id));
         let (others, voters) = (others.count(), voters.count());
         if others <= voters / 2 {
             return Err(Error::Conflict(format!(

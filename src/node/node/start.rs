@@ -110,7 +110,7 @@ impl Node {
             default_host: environment.default_host,
             forward_target: OnceLock::new(),
             caught_up: AtomicBool::new(false),
-            answers: members::LastResponses::default(),
+            responses: members::LastResponses::default(),
             backup: Mutex::default(),
             warnings: Mutex::default(),
             relay: Default::default(),

@@ -68,7 +68,7 @@ impl Node {
                 .raft()
                 .round_trip(id)
                 .filter(|_| !is_own)
-                .map(|own| own.as_micros() as u64),
+                .map(|duration| duration.as_micros() as u64),
             sync_ms: about
                 .sync_ms
                 .max(about.condition.disk_is_stalled.then_some(about.condition.stall_ms)),

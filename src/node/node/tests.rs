@@ -130,9 +130,9 @@ async fn one_node_keeps_what_it_acknowledged() {
         nodes[0].group().create_bucket(bucket.clone(), PolicyPatch::default(), None).await.unwrap();
     let taken = nodes[0].group().create_bucket(bucket.clone(), PolicyPatch::default(), None).await;
     assert!(matches!(taken.unwrap_err().error, Error::Conflict(_)));
-    let answer = nodes[0].group().execute(&bucket, set("k", "v"), None).await.unwrap();
-    assert_eq!(answer.revision, created.revision + 1);
-    assert_eq!(answer.version, Some(created.revision + 1));
+    let response = nodes[0].group().execute(&bucket, set("k", "v"), None).await.unwrap();
+    assert_eq!(response.revision, created.revision + 1);
+    assert_eq!(response.version, Some(created.revision + 1));
     assert_eq!(value(&nodes[0], &bucket, "k").await.unwrap(), "v");
     let missing = BucketName::parse("c").unwrap();
     let refused = nodes[0].group().execute(&missing, set("k", "v"), None).await;
@@ -153,20 +153,21 @@ async fn three_nodes_count_at_pipeline_speed_and_agree() {
         .map(|_| {
             let (leader, bucket) = (leader.clone(), bucket.clone());
             tokio::spawn(async move {
-                let mut answers = Vec::new();
+                let mut responses = Vec::new();
                 for _ in 0..50 {
                     let ran = leader.group().execute(&bucket, increment("n"), None).await;
-                    answers.push(String::from_utf8(ran.unwrap().body.to_vec()).unwrap());
+                    responses.push(String::from_utf8(ran.unwrap().body.to_vec()).unwrap());
                 }
-                answers
+                responses
             })
         })
         .collect();
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for task in tasks {
-        answers.extend(task.await.unwrap());
+        responses.extend(task.await.unwrap());
     }
-    let mut numbers: Vec<u64> = answers.iter().map(|answer| answer.parse().unwrap()).collect();
+    let mut numbers: Vec<u64> =
+        responses.iter().map(|response| response.parse().unwrap()).collect();
     numbers.sort_unstable();
     assert_eq!(numbers, (1..=3200).collect::<Vec<_>>(), "each increment once");
     for node in &nodes {
@@ -322,8 +323,8 @@ async fn who_is_removed_is_not_ready() {
     let dir = TempDir::new().unwrap();
     let nodes = start(&dir, 3).await;
     let leader = leader(&nodes);
-    let own = leader.status().node_id;
-    let removed = nodes.iter().find(|node| node.status().node_id != own).unwrap();
+    let leader_id = leader.status().node_id;
+    let removed = nodes.iter().find(|node| node.status().node_id != leader_id).unwrap();
     let id = removed.status().node_id;
     leader.group().raft().remove(id).await.unwrap();
     eventually("it is told", || !removed.is_ready()).await;
@@ -406,8 +407,8 @@ async fn garbage_from_a_peer_is_no_damage_of_this_node() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(&config(&dir, 1, &[free_address()]), Handle::current()).await.unwrap();
     eventually("ready", || node.is_ready()).await;
-    let answer = node.0.host.peers.request::<_, Hello>(&address, "/peer/hello", &()).await;
-    assert!(matches!(answer, Err(Error::NoLeader(_))), "{answer:?}");
+    let response = node.0.host.peers.request::<_, Hello>(&address, "/peer/hello", &()).await;
+    assert!(matches!(response, Err(Error::NoLeader(_))), "{response:?}");
     node.stop_if_corrupt(&Error::corrupt("peer answer", "checksum does not match"));
     assert!(node.is_ready(), "goes on");
     node.stop_if_corrupt(&Error::corrupt(

@@ -12,10 +12,10 @@ const PER_LINE: u32 = 30;
 
 /// Asks the leader to make this node a voter, until it is one. The leader refuses for as long as the node lacks entries.
 pub(super) async fn become_voter(node: Node) {
-    let own = node.0.host.identity.node_id;
+    let own_id = node.0.host.identity.node_id;
     let mut asked = 0;
     while !node.is_stopping() && !node.group().is_removed() {
-        if node.group().raft().member(own).is_ok_and(|member| member.voter) {
+        if node.group().raft().member(own_id).is_ok_and(|member| member.voter) {
             if asked > 0 {
                 tracing::info!("this node is a voter");
             }

@@ -37,8 +37,10 @@ impl Node {
     /// The members that have lost entries which they acknowledged to this leader.
     pub(super) fn reverted_members(&self) -> Vec<NodeId> {
         let ids = self.group().raft().members().into_iter().map(|member| member.id);
-        ids.filter(|id| self.last_response_of(*id).is_some_and(|answer| answer.has_lost_entries()))
-            .collect()
+        ids.filter(|id| {
+            self.last_response_of(*id).is_some_and(|response| response.has_lost_entries())
+        })
+        .collect()
     }
 
     pub(super) fn warn_of_lost_entries(&self) {
@@ -78,7 +80,7 @@ impl Node {
         };
         self.warn(WarningKind::TriggerFails, self.group().has_failing_trigger().then(failing));
         let resources = Some(metrics::exhausted_within(REJECTION_MEMORY).join(" and "))
-            .filter(|own| !own.is_empty());
+            .filter(|text| !text.is_empty());
         let exhausted = |resources| {
             format!(
                 "node {id} rejects requests at its limit on {resources}: run `kvdb top` to find the bucket"

@@ -69,7 +69,7 @@ impl Allowed {
 /// The address at which a connection ends.
 pub(super) fn target(address: IpAddr) -> IpAddr {
     match address {
-        IpAddr::V6(own) => embedded(own).map_or(address, IpAddr::V4),
+        IpAddr::V6(v6) => embedded(v6).map_or(address, IpAddr::V4),
         IpAddr::V4(_) => address,
     }
 }

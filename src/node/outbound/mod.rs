@@ -60,12 +60,12 @@ fn limited_resolver(
     Arc::new(move |host| {
         let mut names = names.lock();
         names.retain(|_, places| Arc::strong_count(places) > 1);
-        let own = Arc::clone(
+        let of_bucket = Arc::clone(
             names.entry(host.clone()).or_insert_with(|| Arc::new(Semaphore::new(NAME_LOOKUPS_MAX))),
         );
         let (all, lookup) = (Arc::clone(&all), Arc::clone(&lookup));
         async move {
-            let places = (own.acquire_owned().await, all.acquire_owned().await);
+            let places = (of_bucket.acquire_owned().await, all.acquire_owned().await);
             tokio::task::spawn_blocking(move || (lookup(&host), drop(places)).0).await?
         }
         .boxed()
@@ -236,13 +236,16 @@ impl Outbound {
         // reqwest calls no resolver for an IP address.
         url.host_str().and_then(literal).map(|address| guard.check(address)).transpose()?;
         // The shared client's resolver does not know the port.
-        let own = (!guard.members.is_empty())
+        let guarded_client = (!guard.members.is_empty())
             .then(|| client(guard, &self.tls))
             .transpose()
             .map_err(|error| error.to_string())?;
         let method: Method = send.request.method.parse().map_err(|_| "the method is not valid")?;
-        let request =
-            own.as_ref().unwrap_or(&self.client).request(method, url).headers(headers(attempt)?);
+        let request = guarded_client
+            .as_ref()
+            .unwrap_or(&self.client)
+            .request(method, url)
+            .headers(headers(attempt)?);
         let mut response =
             request.body(send.request.body.clone()).send().await.map_err(describe)?;
         (result.status, result.headers) =
@@ -298,11 +301,11 @@ fn url(Attempt { send, endpoint, now, .. }: &Attempt<'_>) -> Result<Url> {
     let Some(s3) = &endpoint.s3 else { return Ok(url) };
     // S3 rejects its own headers unless they are signed.
     let headers = send.request.headers.iter().chain(&endpoint.headers);
-    let own: BTreeMap<_, _> =
+    let signed: BTreeMap<_, _> =
         headers.map(|(name, value)| (name.to_ascii_lowercase(), value)).collect();
-    let own = own.iter().filter(|(name, _)| name.starts_with("x-amz-"));
-    let own: Vec<_> = own.map(|(name, value)| (name.as_str(), value.as_str())).collect();
-    s3.sign(&send.request.method, url, &own, (*now, S3_SIGNATURE_SECONDS))
+    let signed = signed.iter().filter(|(name, _)| name.starts_with("x-amz-"));
+    let signed: Vec<_> = signed.map(|(name, value)| (name.as_str(), value.as_str())).collect();
+    s3.sign(&send.request.method, url, &signed, (*now, S3_SIGNATURE_SECONDS))
 }
 
 /// The script's headers, then the endpoint's, then the node's.
@@ -312,7 +315,7 @@ fn headers(
     let seconds = (now / 1000).to_string();
     let keys = endpoint.signing_keys().map_err(|error| error.to_string())?;
     let signature = signature::sign(&keys, &send.key, &seconds, &send.request.body);
-    let own = [
+    let standard = [
         ("idempotency-key", &send.key),
         ("webhook-id", &send.key),
         ("webhook-timestamp", &seconds),
@@ -336,7 +339,7 @@ fn headers(
     // First, so that a script's own `traceparent` replaces the caller's.
     let tracing = id.iter().chain(&trace).map(|(name, value)| (*name, value));
     for (name, value) in
-        tracing.chain(chosen).chain(own.into_iter().filter(|(_, value)| !value.is_empty()))
+        tracing.chain(chosen).chain(standard.into_iter().filter(|(_, value)| !value.is_empty()))
     {
         let header =
             HeaderName::try_from(name).ok().zip(HeaderValue::from_bytes(value.as_bytes()).ok());

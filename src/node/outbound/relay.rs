@@ -316,7 +316,9 @@ fn causes(error: &AnyError) -> impl Iterator<Item = &AnyError> {
 
 fn is_timeout(error: &AnyError) -> bool {
     causes(error).any(|cause| {
-        cause.downcast_ref::<io::Error>().is_some_and(|own| own.kind() == io::ErrorKind::TimedOut)
+        cause
+            .downcast_ref::<io::Error>()
+            .is_some_and(|error| error.kind() == io::ErrorKind::TimedOut)
     })
 }
 

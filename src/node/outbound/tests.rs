@@ -137,7 +137,8 @@ async fn a_long_or_broken_body_keeps_its_status_unless_a_fetch_lacks_it() {
         let url = format!("http://name.test:{port}");
         let Response { status, body, truncated, .. } = attempt("127.0.0.1", &url, &[]).await;
         assert_eq!((status, truncated, body.len()), (201, true, sent.min(64 << 10)));
-        let fetched = attempt_by(async |own, it| own.fetch(it).await, "127.0.0.1", &url, &[]).await;
+        let fetched =
+            attempt_by(async |outbound, it| outbound.fetch(it).await, "127.0.0.1", &url, &[]).await;
         assert_eq!(fetched.status, if sent == 3 { 0 } else { 201 }, "{:?}", fetched.error);
     }
 }

@@ -226,8 +226,9 @@ impl Backups {
         let bucket = store::bucket_id(&*view, name)?.ok_or_else(missing)?;
         let mut txn = transaction::read_only(view.clone(), bucket, now)?.ok_or_else(missing)?;
         let revision = txn.read_revision();
-        let owned =
-            credential.map_or(Ok(()), |own| grant(&mut txn, own)?.check_owner_or(&[Role::Export]));
+        let owned = credential.map_or(Ok(()), |credential| {
+            grant(&mut txn, credential)?.check_owner_or(&[Role::Export])
+        });
         owned.map_err(|error| Failure::at(revision, error))?;
         Ok(self.stream(is_rescue, move |send| export(&view, bucket, now, 0, send)))
     }

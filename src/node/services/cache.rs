@@ -46,7 +46,7 @@ pub struct ResponseCache {
 }
 
 struct Entry {
-    answer: Response,
+    response: Response,
     route: Option<String>,
     reads: ReadLog,
     /// The times at which the response is the same.
@@ -67,11 +67,11 @@ impl Weighter<Key, Option<Arc<Entry>>> for BySize {
 impl Entry {
     fn bytes(&self) -> usize {
         let headers = self
-            .answer
+            .response
             .headers
             .iter()
             .map(|header| size_of_val(header) + header.0.len() + header.1.len());
-        self.answer.body.len() + headers.sum::<usize>() + self.reads.bytes()
+        self.response.body.len() + headers.sum::<usize>() + self.reads.bytes()
     }
 
     fn holds_in(&self, txn: &Transaction) -> Result<bool> {
@@ -114,9 +114,9 @@ impl ResponseCache {
         let entry = match (&run.result, logging) {
             // A failure is logged by itself, and a pending expiry passes.
             (Err(_), _) => Ok(None),
-            (Ok(answer), _) if answer.status >= 500 || run.saw_pending_expiry => Ok(None),
-            (Ok(answer), logging) => check_storable(&run, answer).and_then(|()| {
-                logging.map(|logging| entry_of(&run, answer, call, now, &logging)).transpose()
+            (Ok(response), _) if response.status >= 500 || run.saw_pending_expiry => Ok(None),
+            (Ok(response), logging) => check_storable(&run, response).and_then(|()| {
+                logging.map(|logging| entry_of(&run, response, call, now, &logging)).transpose()
             }),
         };
         if let Err(why) = &entry {
@@ -167,7 +167,7 @@ impl ResponseCache {
         script.into_iter().for_each(|script| self.group.stats().count_hit(txn.bucket(), script));
         ViewRun::without_script(
             txn.bucket(),
-            Ok(Response { revision: txn.read_revision(), ..entry.answer.clone() }),
+            Ok(Response { revision: txn.read_revision(), ..entry.response.clone() }),
         )
     }
 
@@ -212,8 +212,8 @@ fn digest(parts: &impl Serialize) -> Result<Key> {
 }
 
 /// Fails with the reason if a replay of the response would differ from another run.
-fn check_storable(run: &ViewRun, answer: &Response) -> std::result::Result<(), &'static str> {
-    let has_header = |wanted| answer.headers.iter().any(|(name, _)| name == wanted);
+fn check_storable(run: &ViewRun, response: &Response) -> std::result::Result<(), &'static str> {
+    let has_header = |wanted| response.headers.iter().any(|(name, _)| name == wanted);
     let reasons = [
         (run.inputs.is_live || run.watched.is_some(), "it is a live query or a watch"),
         (
@@ -224,14 +224,14 @@ fn check_storable(run: &ViewRun, answer: &Response) -> std::result::Result<(), &
         (run.has_logged, "it logs a line or a warning"),
         (has_header("set-cookie"), "it sets a cookie"),
         (has_header(REFUSED_WRITES), "it tries to write"),
-        (answer.body.len() > ENTRY_BYTES_MAX, "it is larger than 256 KiB"),
+        (response.body.len() > ENTRY_BYTES_MAX, "it is larger than 256 KiB"),
     ];
     reasons.into_iter().find(|(applies, _)| *applies).map_or(Ok(()), |(_, why)| Err(why))
 }
 
 fn entry_of(
     run: &ViewRun,
-    answer: &Response,
+    response: &Response,
     call: &ScriptCall,
     now: u64,
     logging: &LoggingView,
@@ -243,10 +243,10 @@ fn entry_of(
     let end = reads.expires_at.into_iter().chain(run.inputs.changes_at).min().unwrap_or(u64::MAX);
     Ok(Arc::new(Entry {
         // The script's buffer may be much larger than its content.
-        answer: Response { body: Bytes::copy_from_slice(&answer.body), ..answer.clone() },
+        response: Response { body: Bytes::copy_from_slice(&response.body), ..response.clone() },
         route: call.request.route().map(str::to_owned),
         reads,
         valid: now..end,
-        revision: answer.revision.into(),
+        revision: response.revision.into(),
     }))
 }

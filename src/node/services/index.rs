@@ -45,9 +45,10 @@ impl StepScale {
     }
 
     /// Notes that the log has reached `index`, and that up to `own` of its new entries are steps.
-    fn note(&mut self, own: u64, index: u64) {
+    fn note(&mut self, own_steps: u64, index: u64) {
         self.total += self.next();
-        self.has_met_writes |= self.index.replace(index).is_some_and(|last| index > last + own);
+        self.has_met_writes |=
+            self.index.replace(index).is_some_and(|last| index > last + own_steps);
     }
 }
 
@@ -70,11 +71,12 @@ impl Pending {
     fn of(view: &SharedView, bucket: BucketId) -> Result<Self> {
         let txn = transaction::read_only(Arc::clone(view), bucket, 0)?;
         let mut txn = txn.ok_or_else(|| Error::not_found(Missing::Bucket, bucket.0.to_string()))?;
-        let running =
-            Migration::list(&mut txn)?.into_iter().find(|own| own.state == MigrationState::Running);
+        let running = Migration::list(&mut txn)?
+            .into_iter()
+            .find(|migration| migration.state == MigrationState::Running);
         Ok(Pending {
             has_builds: txn.catalog()?.is_some_and(|catalog| catalog.has_work()),
-            migration: running.map(|own| own.script),
+            migration: running.map(|migration| migration.script),
         })
     }
 
@@ -116,12 +118,12 @@ impl Work for Backfill {
                 store::meta(&group.state().latest(), *bucket)?.map_or(0, |meta| meta.revision),
             )
         };
-        let own = steps.len() as u64;
-        let expected = revision()? + own;
+        let own_steps = steps.len() as u64;
+        let expected = revision()? + own_steps;
         let results =
             join_all(steps.into_iter().map(|step| group.executor().step(*bucket, step))).await;
         let has_clients = revision()? > expected;
-        self.scale.note(own, applied_index(&group.state().latest())?);
+        self.scale.note(own_steps, applied_index(&group.state().latest())?);
         drop(turn);
         results.into_iter().try_for_each(|result| result.map(drop))?;
         metrics::count_index_build_steps(pending.has_builds.into());

@@ -120,7 +120,7 @@ impl Moves {
             let log = logged.as_ref().map(|(commands, end)| LogExcerpt {
                 commands: commands
                     .iter()
-                    .map(|own| (own.index, own.command.effect.writes()))
+                    .map(|logged| (logged.index, logged.command.effect.writes()))
                     .collect(),
                 end: *end,
                 is_current: *end >= next_index,

@@ -122,11 +122,17 @@ impl Test {
         let fetches = host::Fetches::intercept(&mut environment);
         let node = Embedded::start(data, host::options(), environment, raft).await?;
         let (test, client, runtime) = (self.clone(), node.client.clone(), Handle::current());
-        let own = node.node.clone();
+        let running_node = node.node.clone();
         let (sender, done) = tokio::sync::oneshot::channel();
         let run = move || {
-            let node =
-                Rc::new(TestNode::new(App { client, node: own, runtime, clock, fetches, folder }));
+            let node = Rc::new(TestNode::new(App {
+                client,
+                node: running_node,
+                runtime,
+                clock,
+                fetches,
+                folder,
+            }));
             drop(sender.send(test.run_files(&node, &modules, &files)));
         };
         std::thread::Builder::new()

@@ -172,7 +172,7 @@ async fn a_script_that_rejects_the_retry_leaves_the_outcome_unknown() {
     for (applied, expected) in [("no", "unknown"), ("yes", "yes")] {
         let sold_out = (0, response(409, applied, "content-length: 0", ""));
         let (first, second) = (node(0, vec![unknown(0)]).await, node(0, vec![sold_out]).await);
-        let answer = client(&[&first, &second]).open_bucket("b").run("buy", &[]).await.unwrap();
-        assert_eq!(answer.headers["x-kvdb-applied"], expected);
+        let response = client(&[&first, &second]).open_bucket("b").run("buy", &[]).await.unwrap();
+        assert_eq!(response.headers["x-kvdb-applied"], expected);
     }
 }

@@ -32,13 +32,13 @@ pub struct CacheRule {
 impl CacheRule {
     /// Returns true if it lists a header.
     pub fn has_header(&self, name: &str) -> bool {
-        self.headers.iter().any(|own| own.eq_ignore_ascii_case(name))
+        self.headers.iter().any(|header| header.eq_ignore_ascii_case(name))
     }
 
     /// Returns true if it lists a cookie.
     pub fn has_cookie(&self, name: &str) -> bool {
         self.has_header("cookie")
-            || self.cookies.iter().any(|own| own.trim_start_matches("__Host-") == name)
+            || self.cookies.iter().any(|cookie| cookie.trim_start_matches("__Host-") == name)
     }
 
     /// The value of `Vary` by which other caches keep the same requests apart; `None` if the rule lists nothing.
@@ -61,7 +61,7 @@ impl CacheRule {
             let name = cookie.split('=').next().unwrap_or_default();
             self.cookies
                 .iter()
-                .any(|own| own == name || Some(&**own) == name.strip_prefix("__Host-"))
+                .any(|cookie| cookie == name || Some(&**cookie) == name.strip_prefix("__Host-"))
         };
         let cookies = (name == "cookie").then(|| value.split(';').map(str::trim_ascii))?;
         Some(cookies.filter(is_listed).collect::<Vec<_>>().join("; "))
@@ -100,8 +100,8 @@ pub fn unlisted(kind: &str, name: &str) -> String {
 pub fn find<'r>(rules: &'r CacheRules, path: &str) -> Option<&'r CacheRule> {
     rules
         .iter()
-        .filter(|(own, _)| covers(own, path))
-        .max_by_key(|(own, _)| normalize_path(own).len())
+        .filter(|(prefix, _)| covers(prefix, path))
+        .max_by_key(|(prefix, _)| normalize_path(prefix).len())
         .map(|(_, rule)| rule)
 }
 

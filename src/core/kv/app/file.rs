@@ -85,7 +85,7 @@ pub fn is_guessed_type(path: &str, media: &str) -> bool {
     let media = media.strip_suffix(UTF_8).unwrap_or(media);
     let by_library = mime_guess::from_path(path).first_raw();
     own_type(path) == Some(media)
-        || by_library.map_or(["text/plain", BINARY].contains(&media), |own| own == media)
+        || by_library.map_or(["text/plain", BINARY].contains(&media), |guessed| guessed == media)
 }
 
 /// A static file.

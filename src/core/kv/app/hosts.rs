@@ -98,10 +98,10 @@ pub fn list(view: &(impl View + ?Sized)) -> Result<Vec<(String, Binding)>> {
 
 /// Lists the hosts of one bucket.
 pub fn of_bucket(view: &(impl View + ?Sized), bucket: BucketId) -> Result<Vec<String>> {
-    let (own, mut hosts) = (encoding::encode(&bucket)?, Vec::new());
+    let (encoded_id, mut hosts) = (encoding::encode(&bucket)?, Vec::new());
     for pair in store::rows(view, DIRECTORY, Table::Host, b"", None, false) {
         let (host, row) = pair?;
-        hosts.extend((row == own).then(|| String::from_utf8_lossy(&host).into_owned()));
+        hosts.extend((row == encoded_id).then(|| String::from_utf8_lossy(&host).into_owned()));
     }
     Ok(hosts)
 }

@@ -257,8 +257,8 @@ impl Push {
             let callable = self.config.callable.get(name.as_str());
             let mode = callable.map(ScriptMode::from).unwrap_or_default();
             callable
-                .map_or(Callers::Owner, |own| {
-                    own.tokens.clone().map_or(Callers::Anyone, Callers::Tokens)
+                .map_or(Callers::Owner, |callable| {
+                    callable.tokens.clone().map_or(Callers::Anyone, Callers::Tokens)
                 })
                 .write(txn, name)?;
             let stored = txn.script(name)?.filter(|stored| stored.sha256 == content.sha256);

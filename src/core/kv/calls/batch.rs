@@ -125,8 +125,8 @@ pub(in crate::kv) fn run(operations: &[BatchOperation], txn: &mut Transaction) -
         let text = format!("a transaction has at most {BATCH_OPERATIONS_MAX} operations");
         return Err(Error::invalid(text));
     }
-    let is_plain = |own: &&BatchOperation| {
-        matches!(own, BatchOperation::Set { .. } | BatchOperation::Get { .. })
+    let is_plain = |operation: &&BatchOperation| {
+        matches!(operation, BatchOperation::Set { .. } | BatchOperation::Get { .. })
     };
     txn.expect_keys(operations.iter().filter(is_plain).map(|operation| operation.key().bytes()))?;
     let (mut results, mut bytes) = (Vec::with_capacity(operations.len()), 0);

@@ -38,7 +38,7 @@ pub fn sweep_or_postpone(
         // The row may have been written again with another expiry time. Then only the expiry row goes.
         let (current, was_postponed) = (txn.current(&row)?, Row::is_postponed(&name));
         let expired_at = own_expiry(&row, current.as_deref())?
-            .filter(|own| *own == at || (was_postponed && *own < at));
+            .filter(|expires_at| *expires_at == at || (was_postponed && *expires_at < at));
         let is_covered = expired_at.is_some() && row.table == Table::Key && page.covers(&row.name);
         if is_covered {
             is_alone |= was_postponed;

@@ -77,7 +77,7 @@ impl HeaderUse {
 
     fn has(&self, name: &str) -> bool {
         match self {
-            HeaderUse::Only(names) => names.iter().any(|own| own == name),
+            HeaderUse::Only(names) => names.iter().any(|listed| listed == name),
             HeaderUse::AllExcept(starts) => !starts.iter().any(|start| name.starts_with(start)),
         }
     }
@@ -187,7 +187,7 @@ impl IdempotencyKey {
         let key: [u8; 32] =
             self.hash_headers(|name| used.has(name)).chain_update(COOKIES).finalize().into();
         let mut nonce = chacha20poly1305::Nonce::default();
-        nonce.iter_mut().zip(expires_at.to_le_bytes()).for_each(|(own, byte)| *own = byte);
+        nonce.iter_mut().zip(expires_at.to_le_bytes()).for_each(|(slot, byte)| *slot = byte);
         (ChaCha20Poly1305::new(&key.into()), nonce)
     }
 
@@ -253,7 +253,7 @@ impl IdempotencyKey {
 struct IdempotencyRecord {
     digest: [u8; 32],
     expires_at: u64,
-    answer: Response,
+    response: Response,
 }
 
 /// The result of looking for the record of an earlier call.
@@ -274,7 +274,7 @@ impl Lookup {
     pub fn replay(self) -> Result<Option<Response>> {
         match self {
             Lookup::New => Ok(None),
-            Lookup::Replay(answer) => Ok(Some(answer)),
+            Lookup::Replay(response) => Ok(Some(response)),
             Lookup::NeedsSlowDigest | Lookup::SignedRetry(_) => Err(Error::IdempotencyMismatch),
         }
     }
@@ -304,8 +304,8 @@ impl SignedRetry {
         if is_same || !has_written { self.replay(new) } else { self.status() }
     }
 
-    fn replay(&self, answer: Response) -> Response {
-        Response { revision: self.recorded.revision, idempotency_replayed: true, ..answer }
+    fn replay(&self, response: Response) -> Response {
+        Response { revision: self.recorded.revision, idempotency_replayed: true, ..response }
     }
 }
 
@@ -332,16 +332,16 @@ fn decode_response(
     row: Option<Bytes>,
 ) -> Result<Lookup> {
     let Some(bytes) = row else { return Ok(Lookup::New) };
-    let IdempotencyRecord { digest, expires_at, mut answer } =
+    let IdempotencyRecord { digest, expires_at, mut response } =
         encoding::decode("recorded answer", &bytes)?;
     if !txn.is_alive(Some(expires_at)) || mutant::strikes(Mutant::RecordForgotten, 20) {
         return Ok(Lookup::New);
     }
-    let pop = |wanted| answer.headers.pop_if(|(name, _)| name == wanted).map(|(_, value)| value);
+    let pop = |wanted| response.headers.pop_if(|(name, _)| name == wanted).map(|(_, value)| value);
     let [context, headers, cookies, unsigned] = [CONTEXT, HEADERS, COOKIES, UNSIGNED].map(pop);
     let is_same = match context.as_deref() {
         Some(HARDENED) => match &idempotency_key.0.hardened {
-            Some(own) => digest == **own,
+            Some(expected) => digest == **expected,
             None => return Ok(Lookup::NeedsSlowDigest),
         },
         context => idempotency_key.matches(&digest, context),
@@ -355,10 +355,11 @@ fn decode_response(
     if let Some((used, digest)) = &headers
         && *digest != idempotency_key.digest_headers(|name| used.has(name))
     {
-        let own = idempotency_key.digest_unsigned(used);
-        let signer = unsigned.and_then(|text| text.strip_prefix(&own).map(str::to_owned));
+        let unsigned_digest = idempotency_key.digest_unsigned(used);
+        let signer =
+            unsigned.and_then(|text| text.strip_prefix(&unsigned_digest).map(str::to_owned));
         let signer = signer.ok_or(Error::IdempotencyHeaders)?;
-        return Ok(Lookup::SignedRetry(Box::new(SignedRetry { recorded: answer, signer })));
+        return Ok(Lookup::SignedRetry(Box::new(SignedRetry { recorded: response, signer })));
     }
     if let Some(cookies) = cookies {
         let used = headers.map_or(HeaderUse::NONE, |(used, _)| used);
@@ -366,9 +367,9 @@ fn decode_response(
         let sealed = hex::decode(cookies).map_err(|error| corrupt(&error))?;
         let lines = cipher.decrypt(&nonce, &*sealed).map_err(|_| Error::IdempotencyMismatch)?;
         let header = |line: &str| (SET_COOKIE.to_owned(), line.to_owned());
-        answer.headers.extend(String::from_utf8_lossy(&lines).lines().map(header));
+        response.headers.extend(String::from_utf8_lossy(&lines).lines().map(header));
     }
-    Ok(Lookup::Replay(Response { idempotency_replayed: true, ..answer }))
+    Ok(Lookup::Replay(Response { idempotency_replayed: true, ..response }))
 }
 
 /// The expiry time in a record's row.
@@ -395,21 +396,24 @@ pub fn check_capacity(txn: &Transaction, limits: &Limits) -> Result<()> {
 /// which records its answer in the directory.
 pub fn record_rows(
     idempotency_key: &IdempotencyKey,
-    answer: &Response,
+    response: &Response,
     now: u64,
     limits: &Limits,
 ) -> Result<Vec<Write>> {
     let row = idempotency_key.row();
     let expires_at = idempotency_key.expires_at(now, limits);
-    let record =
-        IdempotencyRecord { digest: idempotency_key.0.digest, expires_at, answer: answer.clone() };
+    let record = IdempotencyRecord {
+        digest: idempotency_key.0.digest,
+        expires_at,
+        response: response.clone(),
+    };
     let expiry = Write { row: Row::expiry(expires_at, &row), value: Some(Bytes::new()) };
     Ok(vec![expiry, Write { row, value: Some(encoding::encode(&record)?.into()) }])
 }
 
 /// Encrypts the cookies of a response that is about to be recorded, and notes the request headers on which it depends.
 fn bind_to_caller(
-    answer: &mut Response,
+    response: &mut Response,
     key: &IdempotencyKey,
     CallerUse { headers: used, signer }: &CallerUse,
     expires_at: u64,
@@ -420,18 +424,18 @@ fn bind_to_caller(
         let rest = key.digest_unsigned(used);
         (rest != *all).then(|| rest + &key.digest_signer(signer))
     });
-    answer.headers.extend(unsigned.map(|digest| (UNSIGNED.to_owned(), digest)));
-    let has_cookies = answer.headers.iter().any(|(name, _)| name == SET_COOKIE);
+    response.headers.extend(unsigned.map(|digest| (UNSIGNED.to_owned(), digest)));
+    let has_cookies = response.headers.iter().any(|(name, _)| name == SET_COOKIE);
     if has_cookies {
-        let cookies = answer.headers.extract_if(.., |(name, _)| name == SET_COOKIE);
+        let cookies = response.headers.extract_if(.., |(name, _)| name == SET_COOKIE);
         let cookies: String = cookies.map(|(_, value)| value + "\n").collect();
         let (cipher, nonce) = key.cipher(used, expires_at);
         let sealed = cipher.encrypt(&nonce, cookies.as_bytes()).map_err(|error| failed(&error))?;
-        answer.headers.push((COOKIES.to_owned(), hex::encode(sealed)));
+        response.headers.push((COOKIES.to_owned(), hex::encode(sealed)));
     }
     if let Some(digest) = digest {
         let text = serde_json::to_string(&(used, digest));
-        answer.headers.push((HEADERS.to_owned(), text.map_err(|error| failed(&error))?));
+        response.headers.push((HEADERS.to_owned(), text.map_err(|error| failed(&error))?));
     }
     Ok(())
 }
@@ -440,7 +444,7 @@ fn bind_to_caller(
 pub fn record_response(
     txn: &mut Transaction,
     idempotency_key: &IdempotencyKey,
-    answer: &Response,
+    response: &Response,
     used: Option<CallerUse>,
     limits: &Limits,
 ) -> Result<()> {
@@ -452,9 +456,9 @@ pub fn record_response(
         None => None,
     };
     txn.move_expiry(&row, old.map(|old| old.expires_at), Some(expires_at))?;
-    let mut answer = answer.clone();
+    let mut response = response.clone();
     bind_to_caller(
-        &mut answer,
+        &mut response,
         idempotency_key,
         &used.unwrap_or(CallerUse { headers: HeaderUse::NONE, signer: None }),
         expires_at,
@@ -463,7 +467,7 @@ pub fn record_response(
         Some(hardened) => (**hardened, Some(HARDENED.to_owned())),
         None => (idempotency_key.0.digest, idempotency_key.0.context.clone()),
     };
-    answer.headers.extend(context.map(|context| (CONTEXT.to_owned(), context)));
-    let record = IdempotencyRecord { digest, expires_at, answer };
+    response.headers.extend(context.map(|context| (CONTEXT.to_owned(), context)));
+    let record = IdempotencyRecord { digest, expires_at, response };
     txn.put_row(row, Some(encoding::encode(&record)?.into()))
 }

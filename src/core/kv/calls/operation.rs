@@ -233,13 +233,13 @@ impl Operation {
                 script_versions::delete(txn, name)
             }
             Operation::Push(push) => {
-                let answer = push.run(txn)?;
+                let response = push.run(txn)?;
                 // A push that changes nothing keeps the app's version.
-                if answer.version == Some(txn.revision()) {
+                if response.version == Some(txn.revision()) {
                     let by = identify(txn, credential)?.unwrap_or_default();
                     push_history::add(txn, by, push.message.clone())?;
                 }
-                Ok(answer)
+                Ok(response)
             }
             Operation::SetSecret(name, value) => secrets::set(txn, name, value.clone()),
             Operation::ChangeJobs(change) => change.run(txn, seed),

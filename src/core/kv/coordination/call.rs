@@ -226,7 +226,10 @@ pub fn checked_name(name: &[u8]) -> Result<&str> {
 
 impl Call {
     pub(super) fn get(&self, name: &str) -> Option<&Argument> {
-        self.arguments.iter().rfind(|(own, _)| own == name).map(|(_, argument)| argument)
+        self.arguments
+            .iter()
+            .rfind(|(candidate, _)| candidate == name)
+            .map(|(_, argument)| argument)
     }
 
     /// Returns an argument if it is a string.
@@ -242,8 +245,8 @@ impl Call {
     pub(super) fn text(&self, name: &str, what: &str, bytes_max: usize) -> Result<Option<&str>> {
         let text = self
             .bytes(name)
-            .filter(|own| own.len() <= bytes_max)
-            .and_then(|own| str::from_utf8(own).ok());
+            .filter(|bytes| bytes.len() <= bytes_max)
+            .and_then(|bytes| str::from_utf8(bytes).ok());
         let invalid = || Error::invalid(format!("{what} is text of at most {bytes_max} bytes"));
         self.get(name).map(|_| text.ok_or_else(invalid)).transpose()
     }
@@ -264,8 +267,10 @@ impl Call {
         range: RangeInclusive<u64>,
     ) -> Result<u64> {
         let number = self.number(name, default.map(|default| default as f64));
-        let whole = number.filter(|own| *own >= 0.0 && own.fract() == 0.0).map(|own| own as u64);
-        whole.filter(|own| range.contains(own)).ok_or_else(|| {
+        let whole = number
+            .filter(|number| *number >= 0.0 && number.fract() == 0.0)
+            .map(|number| number as u64);
+        whole.filter(|number| range.contains(number)).ok_or_else(|| {
             Error::invalid(format!(
                 "`{name}` is a whole number from {} to {}",
                 range.start(),
@@ -280,7 +285,8 @@ impl Call {
 
     /// Converts seconds. A missing argument counts as 0.
     pub(super) fn milliseconds(&self, name: &str, min: f64) -> Result<u64> {
-        let seconds = self.number(name, Some(0.0)).filter(|own| (min..=YEAR_SECONDS).contains(own));
+        let seconds =
+            self.number(name, Some(0.0)).filter(|seconds| (min..=YEAR_SECONDS).contains(seconds));
         let invalid =
             || Error::invalid(format!("`{name}` is a number of seconds, from {min} to a year"));
         Ok((seconds.ok_or_else(invalid)? * 1000.0).round() as u64)

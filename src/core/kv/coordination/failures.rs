@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 
-use super::jobs::{Failing, Job, Jobs};
+use super::jobs::{Failing, Jobs, QueuedJob};
 use super::queue::{MOVED_MAX, fail};
 use crate::error::Result;
 use crate::kv::id::BucketId;
@@ -36,7 +36,7 @@ pub struct FailingJob {
 /// Returns the time since which the job with this state key has been failing, if it still is.
 pub fn failing_since(view: &dyn View, bucket: BucketId, key: Bytes) -> Option<u64> {
     let row = store::row(view, bucket, &Row { table: Table::Key, name: key }).ok()??;
-    let job: Job = serde_json::from_slice(&Record::decode(&row).ok()?.value).ok()?;
+    let job: QueuedJob = serde_json::from_slice(&Record::decode(&row).ok()?.value).ok()?;
     Some(job.failing?.since)
 }
 
@@ -72,21 +72,22 @@ pub fn count_failure(txn: &mut Transaction) -> Result<Option<FailingJob>> {
         let mut jobs = Jobs { txn, name };
         let position = jobs.rest_of("due", key)?;
         let Some(value) = jobs.get("due", position)? else { continue };
-        let counts = |job: &Job| {
+        let counts = |job: &QueuedJob| {
             notes.counts_all || job.backoff.is_some() || mutant::is(Mutant::QueueCountsAllFailures)
         };
         match jobs.at(position, &value)? {
             Some(job) if half > 0 && !counts(&job) && job.failures < FAILURES_TOGETHER => {
-                jobs.store(Job { failures: job.failures + 1, ..job }, true)?;
+                jobs.store(QueuedJob { failures: job.failures + 1, ..job }, true)?;
             }
             Some(job) if half == 0 && !counts(&job) => {
                 let batch = if had_others { Some(1) } else { job.batch };
-                return postpone(&mut jobs, Job { receipt: None, batch, ..job }, now).map(Some);
+                return postpone(&mut jobs, QueuedJob { receipt: None, batch, ..job }, now)
+                    .map(Some);
             }
-            Some(job) if half > 0 => jobs.store(Job { batch: Some(half), ..job }, true)?,
+            Some(job) if half > 0 => jobs.store(QueuedJob { batch: Some(half), ..job }, true)?,
             Some(job) => fail(
                 &mut jobs,
-                Job { attempt: job.attempt + 1, ..job },
+                QueuedJob { attempt: job.attempt + 1, ..job },
                 notes.failure.as_deref(),
                 now,
                 0,
@@ -98,7 +99,7 @@ pub fn count_failure(txn: &mut Transaction) -> Result<Option<FailingJob>> {
 }
 
 /// Moves a job to the end of its queue. Its pause follows the time for which it has been failing, so that it suits any rate of polls.
-fn postpone(jobs: &mut Jobs<'_>, mut job: Job, now: u64) -> Result<FailingJob> {
+fn postpone(jobs: &mut Jobs<'_>, mut job: QueuedJob, now: u64) -> Result<FailingJob> {
     let mut others = Vec::new();
     for (key, record) in jobs.txn.list(&jobs.due_by(now), CANDIDATES_MAX)? {
         let other = jobs.at(jobs.rest_of("due", &key)?, &record.value)?;

@@ -165,7 +165,7 @@ pub fn dead_letters(txn: &mut Transaction, page: &Page) -> Result<DeadLetters> {
         let (id, text) = (queue.rest_of("dead", &key)?.to_owned(), plain_text(&record.value));
         let Failure { error, failed_at, attempts, .. } = queue.failure(&id)?;
         let (payload, payload_base64) =
-            text.map_or_else(|own| (None, Some(own)), |own| (Some(own), None));
+            text.map_or_else(|bytes| (None, Some(bytes)), |text| (Some(text), None));
         Ok(DeadLetter { id, payload, payload_base64, error, failed_at, attempts })
     };
     Ok(DeadLetters { jobs: records.into_iter().map(describe).collect::<Result<_>>()?, cursor })

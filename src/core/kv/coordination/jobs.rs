@@ -3,7 +3,7 @@
 //! | key | value |
 //! |---|---|
 //! | `due:TIME:REVISION:NUMBER` | a job's ID. This is its *position*: the first is the next job, and a lease moves it into the future |
-//! | `state:ID` | its [`Job`] |
+//! | `state:ID` | its [`QueuedJob`] |
 //! | `job:ID` | its payload, which is written only once |
 //! | `dead:ID` | the payload of a job that has used up its attempts, or that a push has replaced |
 //! | `failure:ID` | the [`Failure`] of that dead letter |
@@ -35,7 +35,7 @@ const SHORT_ERROR_BYTES_MAX: usize = 100;
 
 /// The state of a job.
 #[derive(Clone, Default, Serialize, Deserialize)]
-pub(super) struct Job {
+pub(super) struct QueuedJob {
     pub(super) id: String,
     /// Its position; empty until it is stored.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -106,7 +106,7 @@ fn is_zero(count: &u64) -> bool {
     *count == 0
 }
 
-impl Job {
+impl QueuedJob {
     /// The time at which it is due, or its lease ends.
     pub(super) fn due_time(&self) -> u64 {
         leading_number(self.due.as_bytes()).unwrap_or_default()
@@ -133,7 +133,7 @@ impl Job {
     fn of_compact(position: &str, value: &Bytes) -> Option<Self> {
         let end = memchr::memchr(b'\n', value)?;
         let job = serde_json::from_slice(value.get(..end)?.strip_prefix(COMPACT)?).ok()?;
-        Some(Job { due: position.to_owned(), payload: Some(value.slice(end + 1..)), ..job })
+        Some(QueuedJob { due: position.to_owned(), payload: Some(value.slice(end + 1..)), ..job })
     }
 
     fn padded(&self) -> Result<Vec<u8>> {
@@ -158,7 +158,7 @@ fn position_of(receipt: &str) -> Option<String> {
 pub fn expand(key: &[u8], value: &Bytes) -> Option<[(String, Bytes); 3]> {
     let key = value.starts_with(COMPACT).then(|| str::from_utf8(key).ok())??;
     let (name, rest) = key.split_once(QUEUE)?;
-    let job = Job::of_compact(rest.strip_prefix("due:")?, value)?;
+    let job = QueuedJob::of_compact(rest.strip_prefix("due:")?, value)?;
     Some([
         (format!("{name}{QUEUE}state:{}", job.id), job.padded().ok()?.into()),
         (format!("{name}{QUEUE}job:{}", job.id), job.payload?),
@@ -223,13 +223,13 @@ impl Jobs<'_> {
         self.key(kind, rest).map_or(Ok(()), |key| self.txn.delete(&key).map(drop))
     }
 
-    fn state(&mut self, id: &str) -> Result<Option<Job>> {
+    fn state(&mut self, id: &str) -> Result<Option<QueuedJob>> {
         Ok(self.get("state", id)?.and_then(|state| serde_json::from_slice(&state).ok()))
     }
 
     /// Reads the job at a position. If somebody has deleted its state, the rest is deleted too, or it would block the queue.
-    pub(super) fn at(&mut self, position: &str, value: &Bytes) -> Result<Option<Job>> {
-        if let Some(job) = Job::of_compact(position, value) {
+    pub(super) fn at(&mut self, position: &str, value: &Bytes) -> Result<Option<QueuedJob>> {
+        if let Some(job) = QueuedJob::of_compact(position, value) {
             return Ok(Some(job));
         }
         let id = String::from_utf8_lossy(value);
@@ -242,7 +242,7 @@ impl Jobs<'_> {
     }
 
     /// Finds a job that is not both compact and leased.
-    fn by_id(&mut self, id: &str) -> Result<Option<Job>> {
+    fn by_id(&mut self, id: &str) -> Result<Option<QueuedJob>> {
         if let Some(job) = self.state(id)? {
             return Ok(self.get("due", &job.due)?.map(|_| job));
         }
@@ -250,7 +250,7 @@ impl Jobs<'_> {
         for (key, record) in
             self.txn.list(&self.range("due", &positions), COMPACT_PER_CALL_MAX as usize)?
         {
-            if let Some(job) = Job::of_compact(self.rest_of("due", &key)?, &record.value)
+            if let Some(job) = QueuedJob::of_compact(self.rest_of("due", &key)?, &record.value)
                 .filter(|job| job.id == id)
             {
                 return Ok(Some(job));
@@ -260,16 +260,18 @@ impl Jobs<'_> {
     }
 
     /// Finds any job. A caller may also push with one that the queue has generated.
-    pub(super) fn find(&mut self, id: &str) -> Result<Option<Job>> {
+    pub(super) fn find(&mut self, id: &str) -> Result<Option<QueuedJob>> {
         if let Some(job) = self.by_id(id)? {
             return Ok(Some(job));
         }
         let is_generated =
-            positions_of(id).is_some() && id.split('-').nth(2).is_some_and(|own| own.len() == 12);
+            positions_of(id).is_some() && id.split('-').nth(2).is_some_and(|part| part.len() == 12);
         for position in
             if is_generated { self.txn.leased_positions(&self.prefix())? } else { Vec::new() }
         {
-            let job = self.get("due", &position)?.and_then(|own| Job::of_compact(&position, &own));
+            let job = self
+                .get("due", &position)?
+                .and_then(|value| QueuedJob::of_compact(&position, &value));
             if let Some(job) = job.filter(|job| job.id == id) {
                 return Ok(Some(job));
             }
@@ -278,23 +280,23 @@ impl Jobs<'_> {
     }
 
     /// Finds the job for which a receipt was made. The receipt may be outdated.
-    pub(super) fn by_receipt(&mut self, receipt: &str) -> Result<Option<Job>> {
+    pub(super) fn by_receipt(&mut self, receipt: &str) -> Result<Option<QueuedJob>> {
         let id = receipt.rsplit_once('.').map_or(receipt, |(id, _)| id);
         if let Some(position) = position_of(receipt)
             && let Some(value) = self.get("due", &position)?
-            && let Some(job) = Job::of_compact(&position, &value).filter(|job| job.id == id)
+            && let Some(job) = QueuedJob::of_compact(&position, &value).filter(|job| job.id == id)
         {
             return Ok(Some(job));
         }
         self.state(id)
     }
 
-    pub(super) fn payload(&mut self, job: &Job) -> Result<Option<Bytes>> {
+    pub(super) fn payload(&mut self, job: &QueuedJob) -> Result<Option<Bytes>> {
         if job.payload.is_some() { Ok(job.payload.clone()) } else { self.get("job", &job.id) }
     }
 
     /// Stores a job as due at a time.
-    pub(super) fn schedule(&mut self, mut job: Job, time: u64) -> Result<()> {
+    pub(super) fn schedule(&mut self, mut job: QueuedJob, time: u64) -> Result<()> {
         let (revision, number) = (
             self.txn.revision(),
             &mut self.txn.features.coordinated.get_or_insert_default().positions,
@@ -302,10 +304,10 @@ impl Jobs<'_> {
         *number += 1;
         let position = format!("{time:0DIGITS$}:{revision:0DIGITS$}:{number:0DIGITS$}");
         let can_be_found = match &job.receipt {
-            Some(receipt) => position_of(receipt).is_some_and(|own| own == position),
+            Some(receipt) => position_of(receipt).is_some_and(|leased_at| leased_at == position),
             None => {
                 *number <= COMPACT_PER_CALL_MAX
-                    && positions_of(&job.id).is_some_and(|own| position.starts_with(&own))
+                    && positions_of(&job.id).is_some_and(|prefix| position.starts_with(&prefix))
             }
         };
         let old = std::mem::replace(&mut job.due, position);
@@ -316,7 +318,7 @@ impl Jobs<'_> {
     }
 
     /// Under a quota, a job takes all the room that it may need when it is pushed.
-    fn may_begin_compact(&mut self, job: &Job) -> Result<bool> {
+    fn may_begin_compact(&mut self, job: &QueuedJob) -> Result<bool> {
         let policy = self.txn.policy()?;
         Ok(job.payload.as_ref().is_some_and(|payload| payload.len() <= COMPACT_BYTES_MAX)
             && !self.txn.has_node_quota()
@@ -324,7 +326,7 @@ impl Jobs<'_> {
     }
 
     /// Writes a job at its position. One that has three keys keeps them.
-    pub(super) fn store(&mut self, mut job: Job, is_compact: bool) -> Result<()> {
+    pub(super) fn store(&mut self, mut job: QueuedJob, is_compact: bool) -> Result<()> {
         match job.payload.take() {
             Some(payload) if is_compact => {
                 let position = std::mem::take(&mut job.due);
@@ -343,7 +345,7 @@ impl Jobs<'_> {
     }
 
     /// Deletes a job, and returns its payload.
-    pub(super) fn remove(&mut self, job: &Job) -> Result<Bytes> {
+    pub(super) fn remove(&mut self, job: &QueuedJob) -> Result<Bytes> {
         let payload = self.payload(job)?;
         self.delete("due", &job.due)?;
         if job.payload.is_none() {
@@ -354,7 +356,7 @@ impl Jobs<'_> {
     }
 
     /// Turns a job into a dead letter, and returns the size of its payload.
-    pub(super) fn bury(&mut self, job: &Job, cause: Cause<'_>, now: u64) -> Result<usize> {
+    pub(super) fn bury(&mut self, job: &QueuedJob, cause: Cause<'_>, now: u64) -> Result<usize> {
         let (payload, id) = (self.remove(job)?, self.unused_id("dead", &job.id)?);
         self.set("dead", &id, &payload)?;
         let error = match cause {
@@ -380,7 +382,7 @@ impl Jobs<'_> {
     pub(super) fn failure(&mut self, id: &str) -> Result<Failure> {
         Ok(self
             .get("failure", id)?
-            .and_then(|own| serde_json::from_slice(&own).ok())
+            .and_then(|bytes| serde_json::from_slice(&bytes).ok())
             .unwrap_or_default())
     }
 
@@ -410,7 +412,7 @@ fn abridged(text: &str, bytes_max: usize) -> String {
 pub fn reset_times(txn: &mut Transaction, mut limit: usize) -> Result<bool> {
     let (clock, now, page) = (txn.clock(), txn.now(), limit);
     for prefix in txn.queue_prefixes()? {
-        let Some(name) = str::from_utf8(&prefix).ok().and_then(|own| own.strip_suffix(QUEUE))
+        let Some(name) = str::from_utf8(&prefix).ok().and_then(|text| text.strip_suffix(QUEUE))
         else {
             continue;
         };

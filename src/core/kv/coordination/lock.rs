@@ -130,7 +130,7 @@ pub(super) fn release(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -
     if let [(first, _), (next, record)] = &txn.list(&line, 2)?[..]
         && first == key.bytes()
         && let Some(place) =
-            Waiter::of(record).ok().filter(|own| own.attended && own.ttl <= ATTENDED_TTL_MAX)
+            Waiter::of(record).ok().filter(|waiter| waiter.attended && waiter.ttl <= ATTENDED_TTL_MAX)
         // A node renews its places every third of their TTL, so nobody waits at an older one.
 && record.expires_at > Some(txn.now() + place.ttl * 600)
     {

@@ -1,7 +1,7 @@
 //! The rules of a work queue: leases, attempts and dead letters.
 
 use super::call::{Action, Argument, Call, Caller, Reply, cursor_at, parse_cursor, require};
-use super::jobs::{Cause, ID_BYTES_MAX, Job, Jobs};
+use super::jobs::{Cause, ID_BYTES_MAX, Jobs, QueuedJob};
 use crate::error::{Error, LeaseConflict, Result};
 use crate::kv::keyspace::successor;
 use crate::kv::permission::Permission::{self, Delete, Enumerate, Read, Write};
@@ -89,7 +89,7 @@ pub(super) fn push(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> R
         jobs.txn.features.has_growing_job |= backoff > 0 || call.get("id").is_some();
         let (backoff, payload) = ((backoff > 0).then_some(backoff), Some(payload.clone()));
         jobs.schedule(
-            Job { id: id.clone(), attempts, backoff, payload, ..Job::default() },
+            QueuedJob { id: id.clone(), attempts, backoff, payload, ..QueuedJob::default() },
             caller.now + delay,
         )?;
     }
@@ -115,7 +115,7 @@ fn free_id(jobs: &mut Jobs<'_>, id: &str, new_payload: &[u8], now: u64) -> Resul
     } else if mutant::is(Mutant::QueueKeepsReplaced) {
         let (id, time) = (jobs.unused_id("state", id)?, job.due_time());
         let payload = Some(jobs.remove(&job)?);
-        jobs.schedule(Job { id, payload, due: String::new(), receipt: None, ..job }, time)?;
+        jobs.schedule(QueuedJob { id, payload, due: String::new(), receipt: None, ..job }, time)?;
     } else {
         jobs.bury(&job, Cause::Replaced, now)?;
     }
@@ -146,7 +146,7 @@ pub(super) fn take(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> R
                 // A later take moves those beyond the limit.
                 let time = job.due_time() + job.backoff_ms();
                 if visited < MOVED_MAX && !jobs.txn.is_half_full() {
-                    jobs.schedule(Job { receipt: None, lease_ended: true, ..job }, time)?;
+                    jobs.schedule(QueuedJob { receipt: None, lease_ended: true, ..job }, time)?;
                 }
             }
             Some(mut job) if job.attempt < job.attempts => match jobs.payload(&job)? {
@@ -186,7 +186,7 @@ pub(super) fn take(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> R
 
 /// Returns true if an interrupted job has probably killed its workers, or if another crash would use up the attempts of this job or
 /// of one that was interrupted with it. Those are due by `soon`, whereas a living worker keeps its leases beyond that.
-fn must_run_alone(jobs: &mut Jobs<'_>, job: &Job, soon: u64) -> Result<bool> {
+fn must_run_alone(jobs: &mut Jobs<'_>, job: &QueuedJob, soon: u64) -> Result<bool> {
     let mut alone = job.lapses >= LAPSES_MAX
         || job.attempt + 1 == job.attempts
         || mutant::is(Mutant::QueueAlwaysAlone);
@@ -216,15 +216,16 @@ fn joins_batch(jobs: &mut Jobs<'_>, batch: Option<usize>) -> bool {
     fits
 }
 
-fn lease(jobs: &mut Jobs<'_>, job: Job, ttl: u64, now: u64) -> Result<()> {
-    jobs.schedule(Job { ttl: (ttl > TTL_DEFAULT).then_some(ttl), ..job }, now + ttl * 1000)
+fn lease(jobs: &mut Jobs<'_>, job: QueuedJob, ttl: u64, now: u64) -> Result<()> {
+    jobs.schedule(QueuedJob { ttl: (ttl > TTL_DEFAULT).then_some(ttl), ..job }, now + ttl * 1000)
 }
 
 /// Runs an action with a receipt. The end of the lease does not matter, as long as nobody has taken the job again.
 pub(super) fn settle(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> Result<Reply> {
     let (delay, now) = (call.milliseconds("delay", 0.0)?, caller.now);
     let invalid = || Error::invalid("`receipt` is the text that `take` has returned");
-    let receipt = call.bytes("receipt").filter(|own| !own.is_empty()).ok_or_else(invalid)?;
+    let receipt =
+        call.bytes("receipt").filter(|receipt| !receipt.is_empty()).ok_or_else(invalid)?;
     let receipt = String::from_utf8_lossy(receipt);
     let error = call
         .get("error")
@@ -233,7 +234,7 @@ pub(super) fn settle(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) ->
     let needed: &[_] =
         if call.action == Action::Ack { &[Read, Delete] } else { &[Read, Delete, Write] };
     let mut jobs = open(txn, call, caller, needed)?;
-    let is_current = |job: &Job| {
+    let is_current = |job: &QueuedJob| {
         job.receipt.as_deref() == Some(&receipt) || mutant::is(Mutant::QueueAcceptsOldReceipt)
     };
     let outdated = || Error::Lease(LeaseConflict::ReceiptOutdated, OUTDATED.to_owned());
@@ -253,7 +254,7 @@ pub(super) fn settle(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) ->
         Action::Defer => {
             let attempt =
                 job.attempt.saturating_sub(u64::from(!mutant::is(Mutant::QueueDeferUsesAttempt)));
-            jobs.schedule(Job { attempt, receipt: None, failing: None, ..job }, now + delay)?;
+            jobs.schedule(QueuedJob { attempt, receipt: None, failing: None, ..job }, now + delay)?;
         }
         _ => fail(&mut jobs, job, error.as_deref(), now, delay)?,
     }
@@ -262,7 +263,7 @@ pub(super) fn settle(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) ->
 
 pub(super) fn fail(
     jobs: &mut Jobs<'_>,
-    job: Job,
+    job: QueuedJob,
     error: Option<&str>,
     now: u64,
     delay: u64,
@@ -272,7 +273,7 @@ pub(super) fn fail(
     }
     let backoff = job.backoff_ms();
     jobs.schedule(
-        Job { receipt: None, failing: None, ..job },
+        QueuedJob { receipt: None, failing: None, ..job },
         now.saturating_add(delay.max(backoff)),
     )
 }
@@ -309,12 +310,12 @@ pub(super) fn redrive(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -
             continue;
         }
         redriven.add(&record.value);
-        let job = Job {
+        let job = QueuedJob {
             id: jobs.unused_id("state", dead)?,
             attempts: failure.attempts.unwrap_or(ATTEMPTS_DEFAULT),
             backoff: failure.backoff,
             payload: Some(record.value),
-            ..Job::default()
+            ..QueuedJob::default()
         };
         jobs.schedule(job, caller.now)?;
         jobs.delete("dead", dead)?;

@@ -414,19 +414,19 @@ impl<M: Machine> Leader<M> {
         let operation = parse_operation(args)?;
         let now = args.take_key("now").map_or(Ok(0), str::parse)?;
         self.begin_at(bucket, now)?;
-        let answer = match operation.run(self.open()?, &credential, 7) {
-            Ok(answer) => answer,
+        let response = match operation.run(self.open()?, &credential, 7) {
+            Ok(response) => response,
             Err(error) => {
                 self.abandon()?;
                 return Err(rejection(error));
             }
         };
-        let version = answer.version.map_or("none".to_owned(), |version| version.to_string());
+        let version = response.version.map_or("none".to_owned(), |version| version.to_string());
         let proposed = self.propose()?;
         let (_, changes) = proposed.split_once(": ").unwrap_or_default();
-        let answer =
-            format!("{} \"{}\" version {version}", answer.status, answer.body.escape_ascii());
-        Ok(format!("{answer}; {changes}\n{}", self.apply_log(args)?))
+        let shown =
+            format!("{} \"{}\" version {version}", response.status, response.body.escape_ascii());
+        Ok(format!("{shown}; {changes}\n{}", self.apply_log(args)?))
     }
 }
 

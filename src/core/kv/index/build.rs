@@ -138,13 +138,13 @@ fn check_entries(
     let (rows, rest) = read_within(txn, Table::Entry, next, end.as_deref(), limits)?;
     let successors = rows.iter().skip(1).map(|(name, _)| name).chain(&rest);
     for ((name, value), successor) in rows.iter().zip(successors) {
-        let own = Parts::of(index, name)?;
-        if !own.has_null
-            && successor.starts_with(&own.values)
+        let parts = Parts::of(index, name)?;
+        if !parts.has_null
+            && successor.starts_with(&parts.values)
             && txn.is_alive(expiry(txn, index, name, value)?)
             && let Some(other) = holder(txn, index, name)?
         {
-            return Ok(Rejection::Duplicate(own.key).failure(&other));
+            return Ok(Rejection::Duplicate(parts.key).failure(&other));
         }
     }
     Ok(rest.map_or_else(|| complete(index), |next| State::Checking { next, scanned }))

@@ -250,8 +250,10 @@ pub fn declared(txn: &mut Transaction, in_app: bool) -> Result<BTreeMap<String, 
 /// Activates the indexes of a pushed app, and drops those that only the previous app had. Fails unless all are complete.
 pub fn switch(txn: &mut Transaction, wanted: &BTreeMap<String, Definition>) -> Result<()> {
     Catalog::update(txn, |catalog, txn| {
-        let rules: Vec<_> =
-            wanted.iter().map(|(name, own)| catalog.default_rules(name, own)).collect();
+        let rules: Vec<_> = wanted
+            .iter()
+            .map(|(name, definition)| catalog.default_rules(name, definition))
+            .collect();
         catalog
             .remove(|index| (index.in_app || index.is_staged) && !wanted.contains_key(&index.name));
         for ((name, definition), rules) in wanted.iter().zip(rules) {

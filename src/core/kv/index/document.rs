@@ -43,10 +43,10 @@ impl<'v> Json<'v> {
     /// Of two members with one name, the last counts.
     fn member(&self, name: &str) -> &Self {
         let Json::Object(members) = self else { return &Json::Scalar(Scalar::Null) };
-        let is_named = |own: &Json<'_>| matches!(own, Json::Scalar(Scalar::Text(own)) if **own == *name.as_bytes());
+        let is_named = |key: &Json<'_>| matches!(key, Json::Scalar(Scalar::Text(key)) if **key == *name.as_bytes());
         members
             .iter()
-            .rfind(|(own, _)| is_named(own))
+            .rfind(|(key, _)| is_named(key))
             .map_or(&Json::Scalar(Scalar::Null), |(_, value)| value)
     }
 

@@ -147,13 +147,13 @@ pub(super) fn admit(
 
 /// Finds another live record with the same values as an entry.
 pub(super) fn holder(txn: &mut impl Rows, index: &Index, name: &Bytes) -> Result<Option<Bytes>> {
-    let own = Parts::of(index, name)?;
-    if own.has_null {
+    let parts = Parts::of(index, name)?;
+    if parts.has_null {
         return Ok(None);
     }
-    let end = prefix_end(&own.values).unwrap_or_default();
+    let end = prefix_end(&parts.values).unwrap_or_default();
     let mut rows = Vec::new();
-    for row in txn.entries(&own.values, &end) {
+    for row in txn.entries(&parts.values, &end) {
         let (other, Some(value)) = row? else { continue };
         // An unchecked build may have any number of duplicates, and one that cannot expire is enough.
         let is_enough = value.is_empty() && other != name && !index.is_outdated();
@@ -163,10 +163,10 @@ pub(super) fn holder(txn: &mut impl Rows, index: &Index, name: &Bytes) -> Result
         }
     }
     for (name, value) in rows {
-        let key = name.slice(own.values.len()..);
+        let key = name.slice(parts.values.len()..);
         let is_ignored = mutant::is(Mutant::UniqueIgnoresOverlay)
             && txn.is_proposed(&Row { table: Table::Entry, name: name.clone() });
-        if key != own.key && !is_ignored && txn.is_alive(expiry(txn, index, &name, &value)?) {
+        if key != parts.key && !is_ignored && txn.is_alive(expiry(txn, index, &name, &value)?) {
             return Ok(Some(key));
         }
     }
@@ -189,7 +189,9 @@ pub(super) fn expiry(
     };
     let record = Record::decode(&row)?;
     let is_current = !index.is_outdated()
-        || Parsed::new(&key, &record).entries(index).is_ok_and(|own| own.names.contains(name));
+        || Parsed::new(&key, &record)
+            .entries(index)
+            .is_ok_and(|entries| entries.names.contains(name));
     Ok(if is_current { record.expires_at } else { Some(0) })
 }
 

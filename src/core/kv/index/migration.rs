@@ -261,8 +261,8 @@ pub fn requested(
         (None, old) => {
             stopped(old.ok_or_else(|| Error::not_found(Missing::Migration, script.as_str()))?)
         }
-        (Some(Start { restore: Some(own), .. }), _) => {
-            stopped(Migration { script: script.to_string(), ..own.clone() })
+        (Some(Start { restore: Some(saved), .. }), _) => {
+            stopped(Migration { script: script.to_string(), ..saved.clone() })
         }
         (Some(start), Some(old)) if start.again && old.state == Running => {
             return Err(Error::Conflict(format!(

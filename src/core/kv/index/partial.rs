@@ -75,8 +75,8 @@ impl PartialWord {
             return Ok((false, 1));
         };
         let entries = Parsed::new(&key, &Record::decode(&row)?).entries(index).unwrap_or_default();
-        let mut own = entries.names.iter().filter(|own| own.starts_with(&self.head));
-        let first = if reverse { own.next_back() } else { own.next() };
+        let mut matching = entries.names.iter().filter(|name| name.starts_with(&self.head));
+        let first = if reverse { matching.next_back() } else { matching.next() };
         Ok((
             first.is_some_and(|first| !self.is_alone || first == name),
             4 + row.len() / BYTES_PER_READ,

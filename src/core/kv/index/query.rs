@@ -273,13 +273,13 @@ impl Reader {
         let entries =
             record.and_then(|record| Parsed::new(key.bytes(), &record).entries(index).ok());
         let names = entries.unwrap_or_default().names;
-        let own = |prefix: &Vec<u8>| {
+        let first_suffix = |prefix: &Vec<u8>| {
             let (start, end) = range.bounds(prefix);
-            let mut own = names.range(Bytes::from(start)..Bytes::from(end));
-            if range.reverse { own.next_back() } else { own.next() }
+            let mut matching = names.range(Bytes::from(start)..Bytes::from(end));
+            if range.reverse { matching.next_back() } else { matching.next() }
                 .map(|name| name.slice(prefix.len()..))
         };
-        let suffixes: Option<Vec<_>> = range.prefixes.iter().map(own).collect();
+        let suffixes: Option<Vec<_>> = range.prefixes.iter().map(first_suffix).collect();
         let Some(suffix) = suffixes.and_then(|mut suffixes| suffixes.pop()) else {
             return Ok(None);
         };

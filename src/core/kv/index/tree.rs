@@ -152,7 +152,7 @@ impl Tree<'_> {
                 let renewed = renewed.collect::<Result<Vec<_>>>()?;
                 if renewed != shape.bounds {
                     let shape =
-                        Shape { bounds: renewed.iter().map(|own| &**own).collect(), ..shape };
+                        Shape { bounds: renewed.iter().map(|bound| &**bound).collect(), ..shape };
                     txn.put_row(self.row(node.id, SHAPE), Some(encoding::encode(&shape)?.into()))?;
                 }
             }

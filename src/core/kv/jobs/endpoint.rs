@@ -153,7 +153,7 @@ impl Endpoint {
         }
         if !query.is_empty() {
             url.set_query(Some(
-                &url.query().map_or(query.to_owned(), |own| format!("{own}&{query}")),
+                &url.query().map_or(query.to_owned(), |existing| format!("{existing}&{query}")),
             ));
         }
         Ok(url)

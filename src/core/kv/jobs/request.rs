@@ -188,9 +188,9 @@ fn encode_field(name: &str, value: &Value, text: &mut String) -> Result<()> {
             });
         }
         Value::Object(fields) => {
-            return fields
-                .iter()
-                .try_for_each(|(own, value)| encode_field(&format!("{name}[{own}]"), value, text));
+            return fields.iter().try_for_each(|(field, value)| {
+                encode_field(&format!("{name}[{field}]"), value, text)
+            });
         }
         Value::Null => return Err(Error::invalid("a form or query cannot have null")),
         Value::String(value) => value.clone(),

@@ -54,7 +54,7 @@ impl S3 {
         (now_ms, seconds): (u64, u32),
     ) -> Result<Url> {
         let methods = [Method::Get, Method::Head, Method::Put, Method::Post, Method::Delete];
-        let method = methods.into_iter().find(|own| own.to_str() == method);
+        let method = methods.into_iter().find(|candidate| candidate.to_str() == method);
         let method = method.ok_or_else(|| Error::invalid("S3 has no such method"))?;
         let time = Timestamp::from_millisecond(now_ms.try_into().unwrap_or(i64::MAX))
             .map_err(|error| Error::Internal(format!("the clock: {error}")))?;

@@ -75,7 +75,7 @@ pub fn fetch(
 ) -> Result<Load> {
     let is_source = match &site.meta.placement().state {
         State::Serving => site.is_source_of(of),
-        State::Closed(own) => own == of,
+        State::Closed(closed_by) => closed_by == of,
         _ => false,
     };
     if !is_source {
@@ -162,7 +162,9 @@ impl Load {
         room: &mut Room,
     ) -> Result<Option<LogPosition>> {
         let writes = log.commands.iter().flat_map(|(index, writes)| {
-            (0..).zip(*writes).map(|(write, own)| (LogPosition { index: *index, write }, &own.row))
+            (0..)
+                .zip(*writes)
+                .map(|(write, written)| (LogPosition { index: *index, write }, &written.row))
         });
         let (mut changes, mut first_left) = (BTreeMap::new(), None);
         for (position, row) in

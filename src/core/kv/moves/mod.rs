@@ -155,7 +155,7 @@ impl Step {
                 return load.apply(site, done);
             }
             (Step::Forget(epoch), State::Away) if *epoch == old.epoch => return Ok(Change::Delete),
-            (Step::Open(of, source), State::Incoming(own, done)) if of == own && of.target == site.cluster => {
+            (Step::Open(of, source), State::Incoming(current, done)) if of == current && of.target == site.cluster => {
                 let is_equal = (site.meta.digest, site.meta.counts) == (source.digest, source.counts);
                 check_copy(done, is_equal || mutant::is(Mutant::OpenUnchecked))?;
                 placing.placement.remember(of.id, true);
@@ -163,7 +163,7 @@ impl Step {
                 replaced = open(&mut placing, site, revision, Some(&of.source.0))?;
                 State::Serving
             }
-            (Step::Restored { id, digest, revision: saved }, State::Restoring(own, done)) if *id == own.id => {
+            (Step::Restored { id, digest, revision: saved }, State::Restoring(current, done)) if *id == current.id => {
                 placing.revision = saved + 1;
                 check_copy(done, site.meta.digest.wrapping_sub(done.kept_digest) == *digest)?;
                 placing.placement.remember(*id, true);
@@ -209,7 +209,9 @@ impl Step {
                 new.birth = Some(site.birth());
                 State::Closed(of.clone())
             }
-            (Step::Confirm(Some(of), to), State::Closed(own) | State::Moved(own)) if of == own => {
+            (Step::Confirm(Some(of), to), State::Closed(current) | State::Moved(current))
+                if of == current =>
+            {
                 new.destination = Some(to.clone());
                 State::Moved(of.clone())
             }
@@ -217,24 +219,26 @@ impl Step {
                 new.destination = Some(to.clone());
                 State::Away
             }
-            (Step::Finish(of), State::Moved(own))
-                if of == own || mutant::is(Mutant::FinishIgnoresMove) =>
+            (Step::Finish(of), State::Moved(current))
+                if of == current || mutant::is(Mutant::FinishIgnoresMove) =>
             {
                 State::Away
             }
-            (Step::Discard(of), State::Incoming(own, _))
-                if of == own || mutant::is(Mutant::DiscardIgnoresMove) =>
+            (Step::Discard(of), State::Incoming(current, _))
+                if of == current || mutant::is(Mutant::DiscardIgnoresMove) =>
             {
                 new.remember(of.id, false);
                 State::Away
             }
-            (Step::Reopen(of), State::Closed(own) | State::Moved(own))
-                if of == own || mutant::is(Mutant::ReopenIgnoresMove) =>
+            (Step::Reopen(of), State::Closed(current) | State::Moved(current))
+                if of == current || mutant::is(Mutant::ReopenIgnoresMove) =>
             {
                 new.destination = None;
                 State::Serving
             }
-            (Step::Reclaim(of), State::Closed(own) | State::Moved(own)) if of == own => {
+            (Step::Reclaim(of), State::Closed(current) | State::Moved(current))
+                if of == current =>
+            {
                 placing.revision = revision + LOST_REVISIONS;
                 (new.destination, new.history_start) = (None, placing.revision);
                 State::Serving

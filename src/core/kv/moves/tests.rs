@@ -123,14 +123,14 @@ struct World {
 }
 
 fn cell_of(name: &str) -> usize {
-    NAMES.iter().position(|own| *own == name).unwrap()
+    NAMES.iter().position(|candidate| *candidate == name).unwrap()
 }
 
 impl World {
     fn write(&mut self, at: usize) {
         let mut value = || {
             Some(Bytes::from(vec![self.random.u8(..); self.random.usize(..30_000)]))
-                .filter(|own| own.len() % 4 > 0)
+                .filter(|candidate| candidate.len() % 4 > 0)
         };
         let values = [value(), value(), value()];
         let first = self.random.u8(..6);
@@ -141,19 +141,19 @@ impl World {
 
     /// A step that a command could send after it has read both clusters.
     fn draw_step(&mut self, source: usize, target: usize) -> Option<(usize, Step)> {
-        let (own, copy) = (&self.cells[source], &self.cells[target]);
-        let (bucket, choice) = (own.bucket()?, self.random.u8(..20));
+        let (origin, copy) = (&self.cells[source], &self.cells[target]);
+        let (bucket, choice) = (origin.bucket()?, self.random.u8(..20));
         let destination = Destination { urls: Vec::new(), forwards: true };
         let outcome = |of| copy.bucket().and_then(|(_, meta)| meta.placement().has_opened(of));
-        Some(match (&own.state()?, copy.state()) {
+        Some(match (&origin.state()?, copy.state()) {
             (_, Some(State::Incoming(of, _))) if choice == 0 => (target, Step::Discard(of)),
             (_, Some(State::Incoming(of, done))) if cell_of(&of.source.0) == source => match choice
             {
                 1..4 => (source, Step::Close(of)),
-                4..8 if own.state()? == State::Closed(of.clone()) => {
+                4..8 if origin.state()? == State::Closed(of.clone()) => {
                     (target, Step::Open(of, bucket.1))
                 }
-                _ => (target, Step::Load(own.fetch(&of, &done, choice == 8).ok()?)),
+                _ => (target, Step::Load(origin.fetch(&of, &done, choice == 8).ok()?)),
             },
             (State::Closed(of), _) if cell_of(&of.target) == target => match outcome(of)? {
                 true => (source, Step::Confirm(Some(of.clone()), destination)),
@@ -163,12 +163,12 @@ impl World {
             (State::Serving, _) => {
                 let of = Move {
                     id: self.random.u64(..),
-                    source: (own.name.to_owned(), bucket.0, bucket.1.placement().epoch),
+                    source: (origin.name.to_owned(), bucket.0, bucket.1.placement().epoch),
                     target: copy.name.to_owned(),
                     destination,
                 };
                 let epoch = copy.bucket().map(|(_, meta)| meta.placement().epoch);
-                (target, Step::Prepare { of, birth: own.site(&bucket).birth(), epoch })
+                (target, Step::Prepare { of, birth: origin.site(&bucket).birth(), epoch })
             }
             _ => return None,
         })
@@ -182,8 +182,8 @@ impl World {
         }
         self.openings += usize::from(matches!(step, Step::Open(..)));
         let is_own = match (step, before) {
-            (Step::Finish(of), Some(State::Moved(own)))
-            | (Step::Discard(of), Some(State::Incoming(own, _))) => *of == own,
+            (Step::Finish(of), Some(State::Moved(current)))
+            | (Step::Discard(of), Some(State::Incoming(current, _))) => *of == current,
             (Step::Close(of), _) => of.source.2 == self.cells[*at].meta().placement().epoch,
             _ => true,
         };
@@ -211,7 +211,7 @@ impl World {
             store::verify(&cell.store).map_err(|error| error.to_string())?;
             assert_eq!(
                 store::unserved(&cell.store, &name()).unwrap().is_some(),
-                cell.state().is_some_and(|own| own != State::Serving)
+                cell.state().is_some_and(|state| state != State::Serving)
             );
             let Some(State::Incoming(of, done)) = cell.state() else { continue };
             let source = &self.cells[cell_of(&of.source.0)];
@@ -303,10 +303,9 @@ fn load(cell: &mut Cell, backup: &Cell, id: u64, loads: usize) {
     })
     .unwrap();
     for _ in 0..loads {
-        let Some(State::Restoring(_, done)) = cell
-            .state()
-            .filter(|own| !matches!(own, State::Restoring(_, done) if done.cursor == Cursor::End))
-        else {
+        let Some(State::Restoring(_, done)) = cell.state().filter(
+            |state| !matches!(state, State::Restoring(_, done) if done.cursor == Cursor::End),
+        ) else {
             return;
         };
         assert_eq!(cell.meta().check_serving(), Err(Error::Paused("it is being restored")));
@@ -352,7 +351,7 @@ fn a_restore_that_is_interrupted_anywhere_takes_the_backup_and_keeps_the_credent
         assert!(cell.run(&Step::Restored { id: 2, digest, revision: 0 }).is_err());
         load(&mut cell, &backup, 3, 99);
         assert!(
-            matches!(cell.state(), Some(State::Restoring(own, _)) if own.replaced_revision == revision)
+            matches!(cell.state(), Some(State::Restoring(current, _)) if current.replaced_revision == revision)
         );
         assert!(
             [(1, digest), (3, 0)].iter().all(|&(id, digest)| cell

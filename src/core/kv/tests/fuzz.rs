@@ -54,7 +54,7 @@ fn generated_rows_are_refused_or_decoded() {
 #[test]
 fn damaged_rows_are_refused_or_decoded() {
     let (policy, grant) = (PolicyPatch::default().create().unwrap(), Grant::owner());
-    let answer = Response { headers: vec![("a".into(), "b".into())], ..Response::text("body") };
+    let response = Response { headers: vec![("a".into(), "b".into())], ..Response::text("body") };
     let token = Token {
         holder: None,
         prefix: "a".into(),
@@ -66,7 +66,7 @@ fn damaged_rows_are_refused_or_decoded() {
     fuzz(300, corruption(4), |corruption| {
         decode_or_reject::<Command>(&encode_corrupted(&command(), &corruption))?;
         decode_or_reject::<Policy>(&encode_corrupted(&policy, &corruption))?;
-        decode_or_reject::<Response>(&encode_corrupted(&answer, &corruption))?;
+        decode_or_reject::<Response>(&encode_corrupted(&response, &corruption))?;
         decode_or_reject::<Token>(&encode_corrupted(&token, &corruption))?;
         Ok(())
     });

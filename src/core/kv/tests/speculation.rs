@@ -85,40 +85,40 @@ fn key(number: u8) -> Key {
 
 /// Runs a program and returns the answer to its caller.
 fn execute(txn: &mut Transaction, program: &Program) -> String {
-    let mut answer = format!("{} {}", txn.now(), txn.revision());
+    let mut response = format!("{} {}", txn.now(), txn.revision());
     for step in &program.steps {
         match step {
             Step::Add(at, by) => {
                 let old = txn.get(&key(*at)).unwrap();
                 let sum = old.map_or(0, |record| crc32fast::hash(&record.value).into()) + by;
                 txn.set(&key(*at), sum.to_string().into(), None, Lifetime::Unlimited).unwrap();
-                answer += &format!(" {sum}");
+                response += &format!(" {sum}");
             }
             Step::Copy(from, to) => {
                 let text = format!("{:?}", txn.get(&key(*from)).unwrap());
                 txn.set(&key(*to), text.clone().into(), None, Lifetime::Unlimited).unwrap();
-                answer += &text;
+                response += &text;
             }
-            Step::Delete(at) => answer += &format!(" {}", txn.delete(&key(*at)).unwrap()),
+            Step::Delete(at) => response += &format!(" {}", txn.delete(&key(*at)).unwrap()),
             Step::Digest { from, reverse, into } => {
                 let start = Some(key(*from).bytes().clone());
                 let range = ListRange { start, reverse: *reverse, ..ListRange::default() };
                 let text = format!("{:?}", txn.list(&range, 3).unwrap());
                 let digest = crc32fast::hash(text.as_bytes()).to_string();
                 txn.set(&key(*into), digest.into(), None, Lifetime::Unlimited).unwrap();
-                answer += &text;
+                response += &text;
             }
             Step::Discard => txn.discard(),
         }
     }
-    answer
+    response
 }
 
 /// A command that is proposed and not yet applied.
 struct Proposal {
     program: Program,
     command: Command,
-    answer: String,
+    response: String,
     /// The number of the overlay that it was executed on.
     overlay_number: u64,
 }
@@ -187,9 +187,9 @@ impl Leader {
                 let program = Program { now: 0, steps: vec![Step::Add(*at, 1000)] };
                 let overlay = Overlay::default();
                 let view: SharedView = Arc::new(self.state.clone());
-                let (command, answer, _) = self.run(view, overlay, &program);
+                let (command, response, _) = self.run(view, overlay, &program);
                 self.change(&command).unwrap();
-                self.committed.push((program, answer));
+                self.committed.push((program, response));
             }
         }
     }
@@ -197,12 +197,12 @@ impl Leader {
     fn execute_next(&mut self) {
         let Some(program) = self.waiting.pop_front() else { return };
         let overlay = std::mem::take(&mut self.overlay);
-        let (command, answer, overlay) = self.run(Arc::clone(&self.view), overlay, &program);
+        let (command, response, overlay) = self.run(Arc::clone(&self.view), overlay, &program);
         self.overlay = overlay;
         self.log.push_back(Proposal {
             program,
             command,
-            answer,
+            response,
             overlay_number: self.overlay_number,
         });
     }
@@ -215,7 +215,7 @@ impl Leader {
     ) -> (Command, String, Overlay) {
         overlay.trim(&store::meta(&*view, BUCKET).unwrap().unwrap());
         let mut txn = Transaction::new(view, BUCKET, overlay, program.now);
-        let answer = execute(&mut txn, program);
+        let response = execute(&mut txn, program);
         let now = txn.now();
         let Finished { mut overlay, writes, delta, replaced } = txn.finish();
         self.seq += 1;
@@ -223,13 +223,13 @@ impl Leader {
         overlay.push(id, now, &writes[..], delta);
         let effect = Effect::Write(writes);
         let (bucket, seed, replaced) = (BUCKET, 0, Some(replaced));
-        (Command { bucket, prev, id, now, seed, replaced, effect }, answer, overlay)
+        (Command { bucket, prev, id, now, seed, replaced, effect }, response, overlay)
     }
 
     fn apply_next(&mut self) {
         let Some(proposal) = self.log.pop_front() else { return };
         match self.change(&proposal.command) {
-            Some(_) => self.committed.push((proposal.program, proposal.answer)),
+            Some(_) => self.committed.push((proposal.program, proposal.response)),
             None => self.failed(proposal),
         }
     }
@@ -265,14 +265,14 @@ impl Leader {
 /// The model: each transaction is applied before the next one begins.
 fn one_by_one(programs: &[Program]) -> (MemoryStore, Vec<String>) {
     let mut leader = Leader::new(Vec::new());
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for program in programs {
         let view: SharedView = Arc::new(leader.state.clone());
-        let (command, answer, _) = leader.run(view, Overlay::default(), program);
+        let (command, response, _) = leader.run(view, Overlay::default(), program);
         leader.change(&command).expect("nothing came between");
-        answers.push(answer);
+        responses.push(response);
     }
-    (leader.state, answers)
+    (leader.state, responses)
 }
 
 /// The contents of a state except the head: ids of commands also count failed attempts.
@@ -297,9 +297,9 @@ proptest! {
         leader.finish();
         let foreign = events.iter().filter(|event| matches!(event, Event::Foreign(_))).count();
         prop_assert_eq!(leader.committed.len(), count + foreign, "each exactly once");
-        let (programs, answer): (Vec<_>, Vec<_>) = leader.committed.into_iter().unzip();
+        let (programs, responses): (Vec<_>, Vec<_>) = leader.committed.into_iter().unzip();
         let (state, expected) = one_by_one(&programs);
-        prop_assert_eq!(answer, expected);
+        prop_assert_eq!(responses, expected);
         prop_assert_eq!(contents(&leader.state), contents(&state));
     }
 

@@ -50,7 +50,10 @@ impl CallCache {
     }
 
     pub(super) fn script(&self, name: &ScriptName) -> Option<Arc<Script>> {
-        self.scripts.iter().find(|(own, _)| own == name).map(|(_, script)| Arc::clone(script))
+        self.scripts
+            .iter()
+            .find(|(cached_name, _)| cached_name == name)
+            .map(|(_, script)| Arc::clone(script))
     }
 
     pub(super) fn add_script(&mut self, name: &ScriptName, script: &Arc<Script>) {
@@ -61,8 +64,10 @@ impl CallCache {
 
     pub(in crate::kv) fn grant(&self, credential: &Credential, now: u64) -> Option<Grant> {
         let hash = hash(credential);
-        let known =
-            self.grants.iter().find(|own| own.hash == hash && own.credential == *credential)?;
+        let known = self
+            .grants
+            .iter()
+            .find(|cached| cached.hash == hash && cached.credential == *credential)?;
         (now < known.expires_at || mutant::is(Mutant::SetupOutlivesChange))
             .then(|| known.grant.clone())
     }

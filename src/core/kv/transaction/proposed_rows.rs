@@ -38,8 +38,9 @@ impl ProposedRows {
             Some(by_name) => by_name.get(row),
             None if self.by_hash.is_empty() => None,
             None => {
-                let (own, newest) = self.slots.get(*self.by_hash.get(&hash(row))?)?.as_ref()?;
-                (own == row).then_some(newest)
+                let (slot_row, newest) =
+                    self.slots.get(*self.by_hash.get(&hash(row))?)?.as_ref()?;
+                (slot_row == row).then_some(newest)
             }
         }
     }
@@ -58,7 +59,8 @@ impl ProposedRows {
                 })
             });
             let slot = self.slots.get_mut(position);
-            if let Some(slot) = slot.filter(|slot| slot.as_ref().is_none_or(|(own, _)| *own == row))
+            if let Some(slot) =
+                slot.filter(|slot| slot.as_ref().is_none_or(|(slot_row, _)| *slot_row == row))
             {
                 *slot = Some((row, newest));
                 return;

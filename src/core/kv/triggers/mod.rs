@@ -82,15 +82,13 @@ pub(super) fn check_unused(txn: &mut Transaction, script: &ScriptName) -> Result
 
 /// Fails if a trigger would see the keys of a lock, a queue or a rate limit. It could block their leases.
 pub(super) fn check_uncovered(txn: &mut Transaction, name: &str, separator: &str) -> Result<()> {
-    let Some(catalog) = txn.catalog()?.filter(|own| !own.triggers.is_empty()) else {
+    let Some(catalog) = txn.catalog()?.filter(|catalog| !catalog.triggers.is_empty()) else {
         return Ok(());
     };
     let start = [name, separator].concat();
-    match catalog
-        .triggers
-        .iter()
-        .find(|(_, own)| start.starts_with(&own.prefix) || own.prefix.starts_with(&start))
-    {
+    match catalog.triggers.iter().find(|(_, trigger)| {
+        start.starts_with(&trigger.prefix) || trigger.prefix.starts_with(&start)
+    }) {
         Some((trigger, _)) => Err(Error::invalid(format!(
             "trigger `{trigger}` covers the keys of this lock, queue or limit: choose a name outside of its prefix"
         ))),
@@ -115,7 +113,7 @@ impl Page {
         // A deletion also removes expired keys.
         let sees = |on: &BTreeSet<Event>| on.contains(&self.event) || on.contains(&Event::Expire);
         let mut triggers = self.catalog.iter().flat_map(|catalog| catalog.triggers.values());
-        triggers.any(|own| key.starts_with(own.prefix.as_bytes()) && sees(&own.on))
+        triggers.any(|trigger| key.starts_with(trigger.prefix.as_bytes()) && sees(&trigger.on))
     }
 
     /// Counts a covered key with the size of its value, unless the page is full.

@@ -84,11 +84,11 @@ impl Failures {
         caller: &Caller<'_>,
         txn: &Transaction,
         result: Result<Response>,
-        refused_writes: RejectedWrites,
+        rejected_writes: RejectedWrites,
     ) -> Result<Response> {
         let problem = match &result {
-            Ok(answer) if refused_writes.count > 0 && answer.is_completed() => {
-                Problem::RejectedWrites(answer.status, refused_writes)
+            Ok(response) if rejected_writes.count > 0 && response.is_completed() => {
+                Problem::RejectedWrites(response.status, rejected_writes)
             }
             Ok(_) => return result,
             Err(error) => Problem::Error(error.clone()),

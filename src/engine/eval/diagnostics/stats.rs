@@ -115,13 +115,18 @@ impl Stats {
     /// The counts of a script.
     pub fn of(&self, bucket: BucketId, name: &ScriptName) -> ScriptStats {
         let counted = self.counted.lock();
-        counted.scripts.get(&bucket).and_then(|own| own.get(name)).copied().unwrap_or_default()
+        counted
+            .scripts
+            .get(&bucket)
+            .and_then(|by_name| by_name.get(name))
+            .copied()
+            .unwrap_or_default()
     }
 
     /// Counts a call that got a cached response.
     pub fn count_hit(&self, bucket: BucketId, name: &ScriptName) {
         if let Some(stats) =
-            self.counted.lock().scripts.get_mut(&bucket).and_then(|own| own.get_mut(name))
+            self.counted.lock().scripts.get_mut(&bucket).and_then(|by_name| by_name.get_mut(name))
         {
             stats.calls += 1;
         }
@@ -143,13 +148,13 @@ impl Stats {
             self.logs.push(bucket, Logged::new(call, run.time, LogKind::Slow, message));
         }
         let counted = &mut *self.counted.lock();
-        let known = counted.scripts.get_mut(&bucket).and_then(|own| own.get_mut(name));
+        let known = counted.scripts.get_mut(&bucket).and_then(|by_name| by_name.get_mut(name));
         if let Some(stats) = known {
             stats.add(run);
         } else if counted.count < SCRIPTS_MAX {
             counted.count += 1;
-            let own = counted.scripts.entry(bucket).or_default();
-            own.entry(name.clone()).or_default().add(run);
+            let by_name = counted.scripts.entry(bucket).or_default();
+            by_name.entry(name.clone()).or_default().add(run);
         }
     }
 }

@@ -48,13 +48,15 @@ pub struct Counters([AtomicU64; 8]);
 impl Counters {
     fn add(&self, amounts: &[(Figure, u64)]) {
         for (figure, amount) in amounts.iter().filter(|(_, amount)| *amount > 0) {
-            self.0.get(*figure as usize).map(|own| own.fetch_add(*amount, Ordering::Relaxed));
+            self.0
+                .get(*figure as usize)
+                .map(|counter| counter.fetch_add(*amount, Ordering::Relaxed));
         }
     }
 
     /// The current value.
     pub fn get(&self, figure: Figure) -> u64 {
-        self.0.get(figure as usize).map_or(0, |own| own.load(Ordering::Relaxed))
+        self.0.get(figure as usize).map_or(0, |counter| counter.load(Ordering::Relaxed))
     }
 }
 
@@ -112,8 +114,10 @@ impl Usage {
     pub fn of(&self, bucket: BucketId) -> Arc<BucketUsage> {
         let mut buckets = self.buckets.lock();
         if buckets.len() >= BUCKETS_MAX && !buckets.contains_key(&bucket) {
-            let mut by_load: Vec<_> =
-                buckets.iter().map(|(id, own)| (own.total.get(Figure::Requests), *id)).collect();
+            let mut by_load: Vec<_> = buckets
+                .iter()
+                .map(|(id, usage)| (usage.total.get(Figure::Requests), *id))
+                .collect();
             by_load.sort_unstable();
             by_load.iter().take(BUCKETS_MAX / 2).for_each(|(_, id)| _ = buckets.remove(id));
         }
@@ -174,8 +178,8 @@ impl Usage {
             (Figure::Requests, is_line.into()),
         ];
         self.of(bucket).add(
-            call.map(|own| own.name.as_str()),
-            call.and_then(|own| own.request.route()),
+            call.map(|call| call.name.as_str()),
+            call.and_then(|call| call.request.route()),
             &times,
         );
     }
@@ -201,6 +205,9 @@ mod tests {
         (2..3 * BUCKETS_MAX as u64).for_each(|id| drop(usage.of(BucketId(id))));
         assert!(usage.all().len() <= BUCKETS_MAX);
         assert_eq!(usage.of(busy).total.get(Figure::Requests), 2 * PARTS_MAX as u64);
-        assert_eq!(usage.of(busy).scripts.map(|_, own| own.get(Figure::Requests)), [1; PARTS_MAX]);
+        assert_eq!(
+            usage.of(busy).scripts.map(|_, figures| figures.get(Figure::Requests)),
+            [1; PARTS_MAX]
+        );
     }
 }

@@ -57,8 +57,8 @@ fn propose(leader: &mut Leader, operation: Operation) -> String {
 
 fn response(leader: &mut Leader, kind: BucketRequest) -> String {
     match leader.evaluate(&leader.request(kind, None)).output {
-        Output::Wrote(_, Ok(answer)) | Output::Read(Ok(answer)) => {
-            String::from_utf8(answer.body.into()).unwrap()
+        Output::Wrote(_, Ok(response)) | Output::Read(Ok(response)) => {
+            String::from_utf8(response.body.into()).unwrap()
         }
         Output::Wrote(_, Err(failure)) | Output::Read(Err(failure)) => {
             format!("{:?}", failure.error)

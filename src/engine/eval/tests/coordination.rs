@@ -56,9 +56,11 @@ impl Leader {
             panic!("the request did not finish");
         };
         self.apply();
-        assert!(!result.as_ref().is_ok_and(|answer| answer.committed));
+        assert!(!result.as_ref().is_ok_and(|response| response.committed));
         match result {
-            Ok(answer) => serde_json::from_slice(&answer.body).unwrap_or(answer.status.into()),
+            Ok(response) => {
+                serde_json::from_slice(&response.body).unwrap_or(response.status.into())
+            }
             Err(failure) => ErrorCode::of(&failure.error).status().as_u16().into(),
         }
     }
@@ -110,8 +112,8 @@ impl Leader {
     fn exported(&self) -> BTreeMap<String, Bytes> {
         let keys = self.read().list(&ListRange::default(), usize::MAX).unwrap().into_iter();
         let plain = |key: &[u8], value| vec![(String::from_utf8_lossy(key).into_owned(), value)];
-        keys.flat_map(|(key, own)| {
-            jobs::expand(&key, &own.value).map_or(plain(&key, own.value), Vec::from)
+        keys.flat_map(|(key, record)| {
+            jobs::expand(&key, &record.value).map_or(plain(&key, record.value), Vec::from)
         })
         .collect()
     }
@@ -175,8 +177,8 @@ fn the_counts_follow_every_change_across_an_upgrade_heavy() {
 #[test]
 fn a_small_job_has_one_key_and_keeps_its_receipt_and_its_ttl() {
     let mut leader = leader();
-    let [first, second] =
-        ["a\nb", "c"].map(|own| leader.coordinate(Push, &format!("payload={own}"))["id"].clone());
+    let [first, second] = ["a\nb", "c"]
+        .map(|payload| leader.coordinate(Push, &format!("payload={payload}"))["id"].clone());
     let job = leader.coordinate(Take, "ttl=600");
     assert_eq!((&job["payload"], leader.read().counts().keys), (&json!("a\nb"), 2));
     assert_eq!(

@@ -208,13 +208,13 @@ fn http_request(args: &mut ArgumentConsumer) -> HttpRequest {
 fn show(Evaluation { output, step, wake, .. }: &Evaluation) -> String {
     let response = |result: &CallResult| match result {
         Ok(_) if *step != StepResult::Skipped => format!("{step:?}"),
-        Ok(answer) => {
-            let replayed = if answer.idempotency_replayed { " replayed" } else { "" };
+        Ok(response) => {
+            let replayed = if response.idempotency_replayed { " replayed" } else { "" };
             format!(
                 "{} {:?} at revision {}{replayed}",
-                answer.status,
-                String::from_utf8_lossy(&answer.body),
-                answer.revision
+                response.status,
+                String::from_utf8_lossy(&response.body),
+                response.revision
             )
         }
         Err(failure) => format!("error: {}", failure.error),

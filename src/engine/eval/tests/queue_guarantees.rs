@@ -89,7 +89,7 @@ impl History {
             let is_replaced = job.receipt.is_none();
             self.note_dead_letters(is_replaced)?;
             // Each payload must stay unique.
-            if let Some(Dead { id, .. }) = repeated.as_ref().and_then(|own| self.dead.remove(own)) {
+            if let Some(Dead { id, .. }) = repeated.as_ref().and_then(|key| self.dead.remove(key)) {
                 require(!is_replaced, "equal pushes leave no dead letter")?;
                 self.leader.lua(&format!("kvdb.delete('q@queue:dead:{id}')"));
             }
@@ -297,7 +297,7 @@ fn the_guarantees_hold_for_the_rules_of_0_7_but_not_for_those_of_0_8_heavy() {
         let found = broken_guarantees();
         let is_expected = match broken {
             None => found.is_empty(),
-            Some(guarantee) => found.iter().any(|own| own.contains(guarantee)),
+            Some(guarantee) => found.iter().any(|violation| violation.contains(guarantee)),
         };
         assert!(is_expected, "{mutant:?}: {found:?}");
     }

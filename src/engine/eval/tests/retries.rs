@@ -29,7 +29,7 @@ fn a_bucket_with_all_its_records_rejects_new_keys_and_still_replays() {
         |number: &usize| matches!(run(leader, &number.to_string(), &[]), Output::Wrote(_, Ok(_)));
     assert_eq!((0..30).take_while(is_new).count(), 20);
     assert!(
-        matches!(run(leader, "0", &[]), Output::Read(Ok(answer)) if answer.idempotency_replayed)
+        matches!(run(leader, "0", &[]), Output::Read(Ok(response)) if response.idempotency_replayed)
     );
 }
 
@@ -73,11 +73,11 @@ fn a_retry_with_a_fresh_signature_is_confirmed_only_after_its_script_has_checked
             panic!("the retry has written")
         };
         let outcome = match result {
-            Ok(answer) if answer.committed => "committed".to_owned(),
-            Ok(answer) => format!(
+            Ok(response) if response.committed => "committed".to_owned(),
+            Ok(response) => format!(
                 "{}{}",
-                answer.status,
-                if answer.idempotency_replayed { " replayed" } else { "" }
+                response.status,
+                if response.idempotency_replayed { " replayed" } else { "" }
             ),
             Err(failure) => failure.error.to_string(),
         };

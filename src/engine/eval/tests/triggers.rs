@@ -34,7 +34,10 @@ pub(super) fn push(config: &str, scripts: &[(&str, &str)]) -> Operation {
     };
     Operation::Push(Box::new(kv::push::Push {
         config: toml::from_str(config).unwrap(),
-        scripts: scripts.iter().map(|(own, source)| (name(own), content(source))).collect(),
+        scripts: scripts
+            .iter()
+            .map(|(script_name, source)| (name(script_name), content(source)))
+            .collect(),
         files: BTreeMap::new(),
         message: String::new(),
         replaces: None,
@@ -46,10 +49,10 @@ fn key(text: &str) -> Key {
     Key::parse(bytes::Bytes::from(text.to_owned())).unwrap()
 }
 
-fn set(own: &str, value: &str) -> Operation {
+fn set(key_text: &str, value: &str) -> Operation {
     let (lifetime, condition) = (Lifetime::default(), Condition::Any);
     Operation::Set {
-        key: key(own),
+        key: key(key_text),
         value: value.to_owned().into(),
         content_type: None,
         lifetime,
@@ -78,22 +81,22 @@ impl Leader {
         };
         self.apply();
         match result {
-            Ok(answer) => (answer.status, String::from_utf8_lossy(&answer.body).into_owned()),
+            Ok(response) => (response.status, String::from_utf8_lossy(&response.body).into_owned()),
             Err(failure) => {
                 (ErrorCode::of(&failure.error).status().as_u16(), failure.error.to_string())
             }
         }
     }
 
-    fn upload(&mut self, own: &str, source: &str) -> BucketRequest {
+    fn upload(&mut self, script_name: &str, source: &str) -> BucketRequest {
         let (mode, condition) = (Default::default(), Condition::Any);
         self.operate(Operation::PutScript {
-            name: name(own),
+            name: name(script_name),
             source: source.to_owned(),
             mode,
             condition,
         });
-        BucketRequest::Run(call(own, HttpRequest::default()), Credential::new("s"))
+        BucketRequest::Run(call(script_name, HttpRequest::default()), Credential::new("s"))
     }
 
     fn script(&mut self, source: &str) -> (u16, String) {
@@ -307,8 +310,8 @@ fn a_trigger_writes_only_under_the_prefixes_of_later_ones() {
     let mut leader = with_app(config, &[("copy", copy), ("t", FEED)]);
     assert_eq!(leader.outcome(owner(set("a:1", "b:1"))).0 / 100, 2);
     assert_eq!(leader.values("feed:"), ["set c:1 nil c:1 owner"]);
-    for (own, value) in [("a:1", "a:2"), ("b:1", "a:2"), ("b:1", "x")] {
-        let (status, message) = leader.outcome(owner(set(own, value)));
+    for (key, value) in [("a:1", "a:2"), ("b:1", "a:2"), ("b:1", "x")] {
+        let (status, message) = leader.outcome(owner(set(key, value)));
         assert!(status == 500 && message.contains("order of their names"), "{message}");
     }
 }
@@ -352,9 +355,9 @@ fn only_the_owner_is_told_the_key() {
         "for c in kvdb.changes() do if c.key == 'c:2' then kvdb.abort(400, 'a\\nb') end end";
     let mut leader = with_app(COVER, &[("t", source)]);
     leader.upload("s", "for n = 1, 3 do kvdb.set('c:' .. n, 1) end");
-    let [owner, writer] = ["s", "w"].map(|own| {
+    let [owner, writer] = ["s", "w"].map(|secret| {
         leader
-            .outcome(BucketRequest::Run(call("s", HttpRequest::default()), Credential::new(own)))
+            .outcome(BucketRequest::Run(call("s", HttpRequest::default()), Credential::new(secret)))
             .1
     });
     assert_eq!(
@@ -372,7 +375,7 @@ fn locks_queues_and_limits_cannot_be_covered() {
         "limit').take(NAME, {limit = 1, per = 1})",
     ] {
         let [covered, free] = ["'c:1'", "'c'"]
-            .map(|own| leader.script(&format!("require('@kvdb/{}", call.replace("NAME", own))));
+            .map(|queue| leader.script(&format!("require('@kvdb/{}", call.replace("NAME", queue))));
         assert!(covered.1.contains("trigger `t` covers") && free.0 == 200, "{covered:?} {free:?}");
     }
 }

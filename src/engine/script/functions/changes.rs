@@ -30,9 +30,9 @@ pub(super) fn register(lua: &Lua, host: &Rc<Host>, kvdb: &Table) -> mlua::Result
 fn next(host: &Host, lua: &Lua, position: Table) -> mlua::Result<Results> {
     let (session, passed) = (host.session()?, position.raw_get::<usize>(1)?);
     let Some((context, change)) =
-        session.kind.trigger().and_then(|own| Some((own, own.changes.get(passed)?)))
+        session.kind.trigger().and_then(|trigger| Some((trigger, trigger.changes.get(passed)?)))
     else {
-        session.kind.trigger().inspect(|own| own.position.store(0, Ordering::Relaxed));
+        session.kind.trigger().inspect(|trigger| trigger.position.store(0, Ordering::Relaxed));
         return results(lua, 0, |stack| stack.push(&Value::Nil));
     };
     position.raw_set(1, passed + 1)?;

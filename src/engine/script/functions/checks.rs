@@ -91,7 +91,7 @@ pub(super) fn guard(
 
 fn check(host: &Host, lua: &Lua, name: &str, count: usize, args: &MultiValue) -> mlua::Result<()> {
     for (position, value) in (1..=count).zip(args) {
-        let not_nil = NOT_NIL.iter().find(|(own, at, _)| *at == position && *own == name);
+        let not_nil = NOT_NIL.iter().find(|(function, at, _)| *at == position && *function == name);
         let problem = match (value, not_nil) {
             (Value::Nil, _) if (name, position) == ("list", 1) => {
                 host.end_checks.borrow_mut().note_nil_prefix(script_line(lua).unwrap_or_default());

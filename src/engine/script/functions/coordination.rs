@@ -91,7 +91,7 @@ fn call_of(
         Some(Value::Table(table)) => {
             value::unwrapped(table)?.for_each(|name: Value, _: Value| {
                 let name = string_or_none(&name)
-                    .or_else(|| finite(&name).map(|own| own.to_string()))
+                    .or_else(|| finite(&name).map(|number| number.to_string()))
                     .unwrap_or_default();
                 match options.contains(&name.as_str()) {
                     true => Ok(()),

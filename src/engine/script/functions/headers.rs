@@ -68,7 +68,7 @@ fn look_up(host: &Host, lua: &Lua, (table, name): (Table, Value)) -> mlua::Resul
         .request
         .headers
         .iter()
-        .filter(|(own, _)| own.as_bytes() == name)
+        .filter(|(header, _)| header.as_bytes() == name)
         .map(|(_, value)| value.as_bytes())
         .collect();
     if values.is_empty() { Ok(Value::Nil) } else { lua_string(lua, values.join(separator(name))) }

@@ -126,7 +126,7 @@ fn duplicate(host: &Host, error: &Value) -> mlua::Result<Option<String>> {
     }
     // A raised error has a position before it, and was not noted as a rejected write.
     if before.is_empty() {
-        session.refused_writes.withdraw_duplicate();
+        session.rejected_writes.withdraw_duplicate();
     }
     Ok(rest.split_once('`').map(|(name, _)| name.to_owned()))
 }

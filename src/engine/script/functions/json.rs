@@ -313,7 +313,9 @@ impl<'de> Visitor<'de> for &mut Decoder<'_, '_> {
         let (table, mut texts) = (self.stack.push_table(0), None);
         while items.next_element_seed(&mut *self)?.is_some() {
             self.stack.pop_item(table);
-            self.keep_original(&mut texts, |own| Ok(Value::Integer(own.stack.len(table).into())))?;
+            self.keep_original(&mut texts, |this| {
+                Ok(Value::Integer(this.stack.len(table).into()))
+            })?;
         }
         let pushed = self.stack.push_reference(self.array_mt);
         self.carry(pushed)?;
@@ -330,8 +332,8 @@ impl<'de> Visitor<'de> for &mut Decoder<'_, '_> {
         while let (known, Some(())) = (self.names.len(), fields.next_key_seed(Name(self))?) {
             fields.next_value_seed(&mut *self)?;
             let name = known..self.names.len() - 1;
-            self.keep_original(&mut texts, |own| {
-                lua_string(own.lua, own.names.get(name).unwrap_or_default())
+            self.keep_original(&mut texts, |this| {
+                lua_string(this.lua, this.names.get(name).unwrap_or_default())
             })?;
             count += 1;
             if is_large || count > FIELDS_MAX || self.names.len() - start > NAMES_BYTES_MAX {

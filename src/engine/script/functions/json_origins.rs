@@ -26,7 +26,7 @@ fn significant_digits(text: &[u8]) -> impl Iterator<Item = &u8> {
 /// Returns a table that lasts for the call, and counts towards its memory limit. It maps each decoded empty object to `true`,
 /// and the proxies note in it which long integers the script has read.
 pub(super) fn origins(host: &Host, lua: &Lua) -> mlua::Result<Table> {
-    host.keeper.note_effect(lua);
+    host.kept_modules.note_effect(lua);
     if let Some(origins) = &*host.json_origins.borrow() {
         return Ok(origins.clone());
     }

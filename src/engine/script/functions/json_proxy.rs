@@ -58,7 +58,7 @@ pub(super) fn note_parsed(
     {
         return Ok(());
     }
-    host.keeper.note_effect(lua);
+    host.kept_modules.note_effect(lua);
     let note: Function = lua.named_registry_value(NOTE_TEXT)?;
     note.call((json_origins::origins(host, lua)?, float, lua.create_string(number)?))
 }

@@ -92,12 +92,15 @@ fn helpers(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
 /// Returns an error as the script that catches it gets it: as text with a hint, and without positions in
 /// `library.luau`. Any other error value stays as it is.
 fn caught_error(host: &Host, lua: &Lua, error: Value) -> mlua::Result<Value> {
-    error.as_string().iter().for_each(|text| host.keeper.note_caught(&text.as_bytes(), false));
+    error
+        .as_string()
+        .iter()
+        .for_each(|text| host.kept_modules.note_caught(&text.as_bytes(), false));
     let message = match &error {
         Value::Error(error) => {
             host.budget.charge_error(error)?;
             let message = caught_message(error);
-            host.keeper.note_caught(message.as_bytes(), true);
+            host.kept_modules.note_caught(message.as_bytes(), true);
             message
         }
         // Luau's own messages are short.

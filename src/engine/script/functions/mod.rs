@@ -120,7 +120,7 @@ fn field(
 ) -> mlua::Result<Results> {
     let just = |value| results(lua, 0, |stack| stack.push(&value));
     let Argument::Text(name) = name else { return just(Value::Nil) };
-    if let Some(table) = host.keeper.hidden_field(name)? {
+    if let Some(table) = host.kept_modules.hidden_field(name)? {
         return just(Value::Table(table));
     }
     let session = &mut *host.session()?;

@@ -90,7 +90,7 @@ pub(super) fn metatable(
         if let Some(error) = error {
             // The caller's mistake, not the script's.
             let message = format!("the body is not JSON: {error}\n");
-            host.session()?.answer.abort(400, message.into());
+            host.session()?.response.abort(400, message.into());
             return Err(host.budget.stop());
         }
         request.raw_set(name, &value)?;

@@ -53,9 +53,9 @@ fn script_module(host: &Host, lua: &Lua, globals: &Globals, given: Value) -> mlu
     let mut name = module_name(host, lua, &given)?;
     host.budget.charge(1)?;
     let known = |name: &ScriptName| {
-        host.keeper.note_loaded(host, name.as_str())?;
+        host.kept_modules.note_loaded(host, name.as_str())?;
         let result = host.session()?.modules.result(name);
-        result.inspect_err(|_| host.keeper.note_failure()).map_err(|error| raise(lua, &error))
+        result.inspect_err(|_| host.kept_modules.note_failure()).map_err(|error| raise(lua, &error))
     };
     if let Some(result) = known(&name)? {
         return Ok(result);
@@ -88,7 +88,9 @@ fn script_module(host: &Host, lua: &Lua, globals: &Globals, given: Value) -> mlu
         result
     };
     let wanted = Wanted { name: name.as_str(), given: &given, script: Some(&script) };
-    host.keeper.load(host, lua, &wanted, evaluate).inspect_err(|_| host.keeper.note_failure())
+    host.kept_modules
+        .load(host, lua, &wanted, evaluate)
+        .inspect_err(|_| host.kept_modules.note_failure())
 }
 
 /// Returns the call's own copy of a built-in module.
@@ -98,13 +100,15 @@ fn builtin_module(host: &Host, lua: &Lua, modules: &[Table], name: &[u8]) -> mlu
     let (name, original) = BUILTIN_MODULES
         .into_iter()
         .zip(modules)
-        .find(|(own, _)| own.as_bytes() == name)
+        .find(|(builtin, _)| builtin.as_bytes() == name)
         .ok_or_else(missing)?;
-    host.keeper.note_loaded(host, name)?;
-    if let Some((_, copy)) = host.session()?.modules.builtin.iter().find(|(own, _)| *own == name) {
+    host.kept_modules.note_loaded(host, name)?;
+    if let Some((_, copy)) =
+        host.session()?.modules.builtin.iter().find(|(builtin, _)| *builtin == name)
+    {
         return Ok(Value::Table(copy.clone()));
     }
-    host.keeper.load(host, lua, &Wanted { name, given: &Value::Nil, script: None }, || {
+    host.kept_modules.load(host, lua, &Wanted { name, given: &Value::Nil, script: None }, || {
         let copy = lua.create_table()?;
         original.for_each(|name: Value, function: Value| copy.raw_set(name, function))?;
         host.session()?.modules.builtin.push((name, copy.clone()));
@@ -172,7 +176,7 @@ pub(in crate::script) fn relative_name(script: &str, path: &str) -> Option<Strin
 /// Reads a module.
 fn find(host: &Host, name: &ScriptName) -> mlua::Result<Option<Arc<Script>>> {
     let script = host.session()?.txn.script(name).map_err(|error| host.budget.fail(error))?;
-    host.keeper.note_lookup(name, script.as_deref());
+    host.kept_modules.note_lookup(name, script.as_deref());
     Ok(script)
 }
 

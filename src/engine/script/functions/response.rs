@@ -49,7 +49,7 @@ pub(super) fn register(
                     "a trigger cannot call `kvdb.commit`: its writes stand or fall with the change",
                 ));
             }
-            host.session()?.answer.commit();
+            host.session()?.response.commit();
             Ok(())
         })?,
     )?;
@@ -64,7 +64,7 @@ fn print<'a>(
     end: &[u8],
 ) -> mlua::Result<()> {
     let mut session = host.session()?;
-    let body = &mut session.answer.body;
+    let body = &mut session.response.body;
     let before = body.len();
     let max = host.budget.limits().output_bytes;
     for (index, arg) in args.enumerate() {
@@ -86,14 +86,15 @@ pub(super) fn output_error(max: usize) -> Error {
 
 /// Sets the status. In strict mode, it fails if that is an error which can no longer be sent.
 fn set_status(host: &Host, lua: &Lua, status: u16) -> mlua::Result<()> {
-    let answer = &mut host.session()?.answer;
-    if host.is_strict.get() && status >= 400 && answer.status() < 400 && !answer.body.is_empty() {
+    let response = &mut host.session()?.response;
+    if host.is_strict.get() && status >= 400 && response.status() < 400 && !response.body.is_empty()
+    {
         return Err(raise(
             lua,
             "a status has no effect after output: set it before printing, or call `kvdb.abort(status, text)` to refuse the request",
         ));
     }
-    answer.set_status(status);
+    response.set_status(status);
     Ok(())
 }
 
@@ -106,14 +107,14 @@ fn redirect(host: &Host, lua: &Lua, (url, code): (Value, Value)) -> mlua::Result
     };
     let is_app = host.session()?.request.app.is_some();
 
-    let answer = &mut host.session()?.answer;
+    let response = &mut host.session()?.response;
     // Like any late status, a redirect after output has no effect.
     if is_app {
-        answer.body.clear();
+        response.body.clear();
     }
-    answer.set_status(code);
-    answer.set_header("location", Some(url)).map_err(|error| host.budget.fail(error))?;
-    answer.exit();
+    response.set_status(code);
+    response.set_header("location", Some(url)).map_err(|error| host.budget.fail(error))?;
+    response.exit();
     host.exit(lua)
 }
 
@@ -121,7 +122,7 @@ fn exit(host: &Host, lua: &Lua, code: Value) -> mlua::Result<()> {
     if !code.is_nil() {
         write_status(host, lua, &code)?;
     }
-    host.session()?.answer.exit();
+    host.session()?.response.exit();
     host.exit(lua)
 }
 
@@ -146,13 +147,13 @@ fn abort(host: &Host, lua: &Lua, (code, message): (Value, Value)) -> mlua::Resul
         return Err(host.budget.fail(output_error(max)));
     }
 
-    host.session()?.answer.abort(status, message);
+    host.session()?.response.abort(status, message);
     host.exit(lua)
 }
 
 /// Reads `kvdb.status`.
 pub(super) fn read_status(session: &Session) -> Value {
-    Value::Integer(session.answer.status().into())
+    Value::Integer(session.response.status().into())
 }
 
 /// Handles `kvdb.status = value`.
@@ -176,7 +177,7 @@ fn headers(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     let read = function(lua, host, |host, lua, (_, name): (Value, Value)| {
         let name = header_name(host, lua, &name)?;
         let session = host.session()?;
-        match session.answer.header(&name) {
+        match session.response.header(&name) {
             Some(value) => lua_string(lua, value),
             None if name == "content-type" => lua_string(lua, "text/plain"),
             None => Ok(Value::Nil),
@@ -189,11 +190,11 @@ fn headers(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
             value => Some(header_value(lua, "header", 2, value)?),
         };
 
-        let answer = &mut host.session()?.answer;
-        if answer.header_count() >= HEADERS_MAX {
+        let response = &mut host.session()?.response;
+        if response.header_count() >= HEADERS_MAX {
             return Err(raise(lua, &format!("an answer has at most {HEADERS_MAX} headers")));
         }
-        answer.set_header(&name, value).map_err(|error| host.budget.fail(error))
+        response.set_header(&name, value).map_err(|error| host.budget.fail(error))
     })?;
     proxy(lua, read, write)
 }

@@ -109,13 +109,15 @@ fn of_jwk(json: &Value, algorithm: Algorithm, id: Option<&str>) -> Option<Decodi
     let json = &normalized(json)?;
     let jwk = Jwk::deserialize(json).ok()?;
     let common = &jwk.common;
-    let is_for_signatures = common
-        .public_key_use
-        .as_ref()
-        .is_none_or(|own| *own == PublicKeyUse::Signature)
-        && common.key_operations.as_ref().is_none_or(|own| own.contains(&KeyOperations::Verify));
-    let is_named = id.zip(common.key_id.as_deref()).is_none_or(|(id, own)| id == own);
-    let has_algorithm = json.get("alg").is_none_or(|own| *own == format!("{algorithm:?}"));
+    let is_for_signatures =
+        common.public_key_use.as_ref().is_none_or(|key_use| *key_use == PublicKeyUse::Signature)
+            && common
+                .key_operations
+                .as_ref()
+                .is_none_or(|operations| operations.contains(&KeyOperations::Verify));
+    let is_named = id.zip(common.key_id.as_deref()).is_none_or(|(id, key_id)| id == key_id);
+    let has_algorithm =
+        json.get("alg").is_none_or(|declared| *declared == format!("{algorithm:?}"));
     let key = DecodingKey::from_jwk(&jwk).ok().filter(|key| key.family() == algorithm.family());
     key.filter(|_| is_for_signatures && is_named && has_algorithm)
 }

@@ -7,7 +7,7 @@ use kvdb_core::kv::Script;
 use mlua::{Lua, Table, Value};
 
 use super::store::{INSTANCE_BYTES_MAX, Key, OVERHEAD_BYTES};
-use super::{COST, DEPENDENCIES, Instance, Keeper, OBJECTS, ROWS, Recording, is_broken};
+use super::{COST, DEPENDENCIES, Instance, KeptModules, OBJECTS, ROWS, Recording, is_broken};
 use crate::script::host::Host;
 use crate::script::kind::CallKind;
 use crate::script::luau::fallible::unmetered;
@@ -21,27 +21,28 @@ pub(in crate::script) struct Wanted<'w> {
     pub(in crate::script) script: Option<&'w Arc<Script>>,
 }
 
-impl Keeper {
+impl KeptModules {
     /// Notes that `require` returns a module that the call has loaded already.
     pub(in crate::script) fn note_loaded(&self, host: &Host, name: &str) -> mlua::Result<()> {
-        let Some(begun) = self.recording.borrow().as_ref().map(|own| own.begun) else {
+        let Some(begun) = self.recording.borrow().as_ref().map(|recording| recording.begun) else {
             return Ok(());
         };
         if !host.session()?.modules.was_loaded(begun, name) {
             return Ok(());
         }
-        let owner = self.in_use.borrow().iter().find(|own| own.parts.contains(name)).cloned();
+        let owner =
+            self.in_use.borrow().iter().find(|instance| instance.parts.contains(name)).cloned();
         let needs = owner.iter().flat_map(|owner| {
             owner.needs.iter().filter_map(Weak::upgrade).chain([Rc::clone(owner)])
         });
         let needs: Vec<_> = needs.collect();
-        if needs.is_empty() || !needs.iter().all(|own| own.snapshot.is_unchanged(false)) {
+        if needs.is_empty() || !needs.iter().all(|needed| needed.snapshot.is_unchanged(false)) {
             self.refuse(DEPENDENCIES, || {
                 format!("it requires `{name}`, which is not kept or has changed")
             });
         }
         if let Some(recording) = &mut *self.recording.borrow_mut() {
-            recording.needs.retain(|own| !needs.iter().any(|new| Rc::ptr_eq(own, new)));
+            recording.needs.retain(|needed| !needs.iter().any(|new| Rc::ptr_eq(needed, new)));
             recording.needs.extend(needs);
         }
         Ok(())
@@ -103,10 +104,9 @@ impl Keeper {
         wanted: &Wanted<'_>,
     ) -> mlua::Result<bool> {
         let is_ready = |need: &Weak<Instance>| {
-            self.in_use
-                .borrow()
-                .iter()
-                .any(|own| Rc::as_ptr(own) == need.as_ptr() && own.snapshot.is_unchanged(false))
+            self.in_use.borrow().iter().any(|needed| {
+                Rc::as_ptr(needed) == need.as_ptr() && needed.snapshot.is_unchanged(false)
+            })
         };
         let mut session = host.session()?;
         if instance.given != *wanted.given
@@ -151,7 +151,8 @@ impl Keeper {
     ) -> mlua::Result<(Value, Result<Instance, String>)> {
         #[cfg(test)]
         super::RECORDINGS.set(super::RECORDINGS.get() + 1);
-        let (begun, fields) = host.session().map(|own| (own.modules.mark(), own.fields.clone()))?;
+        let (begun, fields) =
+            host.session().map(|session| (session.modules.mark(), session.fields.clone()))?;
         let hidden = fields
             .as_ref()
             .map(|fields| unmetered(lua, || take_fields(lua, fields)))
@@ -182,7 +183,7 @@ impl Keeper {
         let (parts, shared) = (host.session()?.modules.since(begun), self.shared.borrow());
         let known = |address| {
             shared.contains(&address)
-                || needs.iter().any(|own| own.snapshot.contents.objects.contains(&address))
+                || needs.iter().any(|needed| needed.snapshot.contents.objects.contains(&address))
         };
         let peak_bytes = host.budget.peak_bytes(lua).saturating_sub(used);
         let snapshot = unmetered(lua, || {
@@ -220,8 +221,9 @@ impl Keeper {
 
 /// Names a module that the recorded one has changed. Luau also caches the length of a list in its table.
 fn changed_dependency(needs: &[Rc<Instance>]) -> Option<String> {
-    let changed =
-        needs.iter().find(|own| !own.snapshot.is_unchanged(false) && !is_broken(DEPENDENCIES))?;
+    let changed = needs
+        .iter()
+        .find(|needed| !needed.snapshot.is_unchanged(false) && !is_broken(DEPENDENCIES))?;
     Some(format!(
         "it changes `{}`, or first takes the length of one of its lists, while it is loaded",
         changed.key.1

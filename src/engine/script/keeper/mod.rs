@@ -49,7 +49,7 @@ fn is_broken(_rule: u8) -> bool {
 
 /// The modules that one VM keeps.
 #[derive(Default)]
-pub(super) struct Keeper {
+pub(super) struct KeptModules {
     /// The VM's own objects, which scripts cannot change.
     shared: RefCell<HashSet<usize>>,
     /// Unset in a VM that keeps nothing.
@@ -90,7 +90,7 @@ struct Recording {
     fields: Option<Table>,
 }
 
-impl Keeper {
+impl KeptModules {
     /// Notes the objects that a new VM offers to all scripts.
     pub(super) fn share(&self, lua: &Lua, layout: Layout, roots: Vec<Value>) -> mlua::Result<()> {
         self.layout.get_or_init(|| layout);
@@ -150,7 +150,8 @@ impl Keeper {
 
     /// Returns a field of `kvdb` that the call had read before the recording began.
     pub(super) fn hidden_field(&self, name: &[u8]) -> mlua::Result<Option<Table>> {
-        let fields = self.recording.borrow().as_ref().and_then(|own| own.fields.clone());
+        let fields =
+            self.recording.borrow().as_ref().and_then(|recording| recording.fields.clone());
         fields.map_or(Ok(None), |fields| fields.raw_get(mlua::BString::from(name)))
     }
 

@@ -62,7 +62,7 @@ impl Store {
         slot.uses += 1;
         slot.variants
             .iter_mut()
-            .filter(|(own, _)| Rc::ptr_eq(own, instance))
+            .filter(|(variant, _)| Rc::ptr_eq(variant, instance))
             .for_each(|(_, used)| *used = self.clock);
     }
 
@@ -84,7 +84,7 @@ impl Store {
         let idle = self.clock.saturating_sub(IDLE_REQUIRES);
         let is_full = |store: &Self| {
             store.bytes >= BYTES_MAX
-                || store.slots.get(key).is_some_and(|own| own.variants.len() >= VARIANTS_MAX)
+                || store.slots.get(key).is_some_and(|slot| slot.variants.len() >= VARIANTS_MAX)
         };
         if is_full(self) {
             self.retain(|_, used| used >= idle);
@@ -104,20 +104,23 @@ impl Store {
 
     /// Drops an instance, and those that need it.
     pub(super) fn remove(&mut self, instance: &Rc<Instance>) {
-        self.retain(|own, _| !Rc::ptr_eq(own, instance));
+        self.retain(|variant, _| !Rc::ptr_eq(variant, instance));
     }
 
     fn retain(&mut self, stays: impl Fn(&Rc<Instance>, u64) -> bool) {
         let all = self.slots.values().flat_map(|slot| &slot.variants);
-        let gone: Vec<_> =
-            all.filter(|(own, used)| !stays(own, *used)).map(|(own, _)| Rc::as_ptr(own)).collect();
+        let gone: Vec<_> = all
+            .filter(|(variant, used)| !stays(variant, *used))
+            .map(|(variant, _)| Rc::as_ptr(variant))
+            .collect();
         self.bytes = 0;
         for slot in self.slots.values_mut() {
-            slot.variants.retain(|(own, _)| {
-                !gone.contains(&Rc::as_ptr(own))
-                    && !own.needs.iter().any(|need| gone.contains(&need.as_ptr()))
+            slot.variants.retain(|(variant, _)| {
+                !gone.contains(&Rc::as_ptr(variant))
+                    && !variant.needs.iter().any(|need| gone.contains(&need.as_ptr()))
             });
-            self.bytes += slot.variants.iter().map(|(own, _)| own.kept_bytes).sum::<usize>();
+            self.bytes +=
+                slot.variants.iter().map(|(variant, _)| variant.kept_bytes).sum::<usize>();
         }
     }
 }

@@ -18,7 +18,7 @@ where
     R: IntoLuaMulti,
 {
     pure_function(lua, host, move |host, lua, args| {
-        host.keeper.note_effect(lua);
+        host.kept_modules.note_effect(lua);
         body(host, lua, args)
     })
 }

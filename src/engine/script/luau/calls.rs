@@ -67,7 +67,7 @@ pub(in crate::script) fn probed_names<'s>(tokens: &[Located<'s>]) -> BTreeSet<&'
     use Token::{Sign, Word};
     let locals: BTreeSet<_> = tokens
         .windows(3)
-        .filter_map(|own| match own {
+        .filter_map(|value| match value {
             [(_, Word("local") | Sign(",")), (_, Word(name)), (_, Sign("," | "="))] => Some(*name),
             _ => None,
         })

@@ -23,8 +23,9 @@ impl Loaded {
     /// Prepares a function that has just been loaded from this bytecode.
     pub(super) fn new(lua: &Lua, function: Function, bytecode: &[u8]) -> mlua::Result<Self> {
         // Without `getfenv`, only an assignment or `_G` reaches the table.
-        let needs_new_globals = global_uses(bytecode)
-            .is_none_or(|uses| uses.iter().any(|own| own.is_assignment || own.name == "_G"));
+        let needs_new_globals = global_uses(bytecode).is_none_or(|uses| {
+            uses.iter().any(|global| global.is_assignment || global.name == "_G")
+        });
         if !needs_new_globals {
             function.set_environment(lua.named_registry_value(FROZEN)?)?;
         }

@@ -185,10 +185,10 @@ impl Layout {
         // SAFETY: the layout is verified. The outermost frame of a call is its script, whose code ends with `RETURN`.
         !is_in_coroutine(lua)
             && lua.exec_raw_lua(|lua| unsafe {
-                let own = (*lua.state().cast::<State>()).1;
+                let frame = (*lua.state().cast::<State>()).1;
                 // Operators and loops also call functions, but take a fixed number of results.
-                ffi::lua_stackdepth(lua.state()) == 2 && (*own).wanted_results <= 0 && {
-                    let next = (*own.sub(1)).next_instruction;
+                ffi::lua_stackdepth(lua.state()) == 2 && (*frame).wanted_results <= 0 && {
+                    let next = (*frame.sub(1)).next_instruction;
                     *next.add(usize::from(*next as u8 == CLOSE_UPVALUES)) as u8 == RETURN
                 }
             })
@@ -243,11 +243,11 @@ impl Layout {
             }
             // SAFETY: the main thread's data is the meter, which lives as long as the VM. So does the allocator's count.
             unsafe {
-                let own = ffi::lua_getthreaddata(state);
-                let data = if own.is_null() {
+                let thread_data = ffi::lua_getthreaddata(state);
+                let data = if thread_data.is_null() {
                     ffi::lua_getthreaddata(ffi::lua_mainthread(state))
                 } else {
-                    own
+                    thread_data
                 };
                 let Meter(step, heap, slow) = &*data.cast::<Meter<F>>();
                 if !step(**heap) {

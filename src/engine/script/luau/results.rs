@@ -79,7 +79,9 @@ pub(in crate::script) fn find_uses(
         }
     }
     let is_used_within = |(level, body): &(usize, RangeInclusive<Instruction>)| {
-        users.iter().any(|own| own.level < *level || own.level == *level && body.contains(&own.at))
+        users
+            .iter()
+            .any(|user| user.level < *level || user.level == *level && body.contains(&user.at))
     };
     let uses = match walk.loops.iter().all(is_used_within) {
         _ if users.is_empty() => Uses::None,
@@ -138,7 +140,7 @@ impl Walk<'_> {
     fn selected_from(&self, place: Place, function: usize) -> Option<usize> {
         let select: Function = fallible::globals(self.lua).ok()?.raw_get("select").ok()?;
         waiting_call(self.lua, place.level, function)
-            .filter(|(own, first)| *own == select.to_pointer() && *first >= 1.0)
+            .filter(|(function, first)| *function == select.to_pointer() && *first >= 1.0)
             .map(|(_, first)| first as usize)
     }
 
@@ -152,30 +154,30 @@ impl Walk<'_> {
 
     /// Follows the result through one instruction, and returns the use that this makes of it.
     fn step(&mut self, place: Place) -> Option<Use> {
-        let (word, own) = (place.at.word(), place.register);
+        let (word, followed) = (place.at.word(), place.register);
         let [operation, a, b, c] = word.to_le_bytes().map(usize::from);
         let is_long = LONG.contains(&(operation as u8));
         let next = place.at.next();
         let Effect { used, overwrites, flow } = match operation {
-            MOVE if own == b => {
+            MOVE if followed == b => {
                 self.visit(Place { at: next, register: a, is_assigned: true, ..place });
                 Effect::default()
             }
-            RETURN if is_among(own, a, b) => {
-                return self.deliver(place.level + 1, own - a, place.is_expanded);
+            RETURN if is_among(followed, a, b) => {
+                return self.deliver(place.level + 1, followed - a, place.is_expanded);
             }
             RETURN => return None,
             CALL if b == 0
-                && own >= a + 2
+                && followed >= a + 2
                 && let Some(first) = self.selected_from(place, a) =>
             {
-                let position = (own - a - 1).checked_sub(first)?;
+                let position = (followed - a - 1).checked_sub(first)?;
                 // A result that is selected on purpose is as good as one with a name.
                 let is_expanded = place.is_expanded && position > 0;
                 self.take_result(Place { is_expanded, success: None, ..place }, position);
                 return None;
             }
-            SET_GLOBAL if own == a => {
+            SET_GLOBAL if followed == a => {
                 let line =
                     self.lua.inspect_stack(place.level, |frame| frame.current_line()).flatten();
                 let constant = place.at.after(1).word();
@@ -208,8 +210,9 @@ impl Walk<'_> {
         });
         self.loops.extend(body.filter(|_| !overwrites).map(|body| (place.level, body)));
         // Any other instruction on that register may change it.
-        let success =
-            place.success.filter(|own| *own != a || matches!(operation, JUMP_IF | JUMP_IF_NOT));
+        let success = place
+            .success
+            .filter(|success| *success != a || matches!(operation, JUMP_IF | JUMP_IF_NOT));
         targets.filter(|_| !overwrites).for_each(|at| self.visit(Place { at, success, ..place }));
         used
     }
@@ -245,17 +248,17 @@ fn is_among(register: usize, first: usize, count: usize) -> bool {
 }
 
 fn effect(place: Place, [operation, a, b, c]: [usize; 4], extra: u32) -> Effect {
-    let (own, word) = (place.register, place.at.word().cast_signed());
-    let reads = |registers: &[usize]| registers.contains(&own).then_some(Use::Other);
-    let tests = |register| (own == register).then_some(Use::Test);
+    let (followed, word) = (place.register, place.at.word().cast_signed());
+    let reads = |registers: &[usize]| registers.contains(&followed).then_some(Use::Other);
+    let tests = |register| (followed == register).then_some(Use::Test);
     let in_list = |first, count| {
-        is_among(own, first, count).then_some(if place.is_expanded {
+        is_among(followed, first, count).then_some(if place.is_expanded {
             Use::Expanded
         } else {
             Use::Other
         })
     };
-    let into_a = |used| Effect { used, overwrites: own == a, flow: Flow::Next };
+    let into_a = |used| Effect { used, overwrites: followed == a, flow: Flow::Next };
     let only = |used, flow| Effect { used, overwrites: false, flow };
     match operation {
         // NOP, PREPVARARGS, COVERAGE, and the FASTCALLs, which an ordinary call follows.
@@ -267,23 +270,24 @@ fn effect(place: Place, [operation, a, b, c]: [usize; 4], extra: u32) -> Effect 
         // SETGLOBAL, SETUPVAL
         8 | 10 => only(reads(&[a]), Flow::Next),
         // CLOSEUPVALS
-        11 => only((place.is_assigned && own >= a).then_some(Use::Other), Flow::Next),
+        11 => only((place.is_assigned && followed >= a).then_some(Use::Other), Flow::Next),
         // GETTABLE, and arithmetic on two registers.
         13 | 33..=38 | 81 => into_a(reads(&[b, c])),
         // SETTABLE
         14 => only(reads(&[a, b, c]), Flow::Next),
         // GETTABLEN
-        17 if c == 0 => into_a((own == b).then_some(Use::FirstItem)),
+        17 if c == 0 => into_a((followed == b).then_some(Use::FirstItem)),
         // The other reads of a field, arithmetic with a constant, MINUS and LENGTH.
         15 | 17 | 39..=44 | 51 | 52 | 82 | 83 => into_a(reads(&[b])),
         // The other writes of a field.
         16 | 18 | 84 => only(reads(&[a, b]), Flow::Next),
         // NAMECALL
-        20 | 85 => Effect { overwrites: own == a || own == a + 1, ..into_a(reads(&[b])) },
+        20 | 85 => Effect { overwrites: followed == a || followed == a + 1, ..into_a(reads(&[b])) },
         // CALL and CALLFB, whose list includes the function.
-        21 | 87 => {
-            Effect { overwrites: own >= a, ..into_a(in_list(a, if b == 0 { 0 } else { b + 1 })) }
-        }
+        21 | 87 => Effect {
+            overwrites: followed >= a,
+            ..into_a(in_list(a, if b == 0 { 0 } else { b + 1 }))
+        },
         // JUMP, JUMPBACK, JUMPX
         23 | 24 => only(None, Flow::Jump(word >> 16)),
         67 => only(None, Flow::Jump(word >> 8)),
@@ -296,16 +300,16 @@ fn effect(place: Place, [operation, a, b, c]: [usize; 4], extra: u32) -> Effect 
         45 | 46 => into_a(tests(b).or(reads(&[c]))),
         47 | 48 | 50 => into_a(tests(b)),
         // CONCAT
-        49 => into_a((b..=c).contains(&own).then_some(Use::Other)),
+        49 => into_a((b..=c).contains(&followed).then_some(Use::Other)),
         // SETLIST
-        55 => Effect { overwrites: own >= b, ..into_a(in_list(b, c)) },
+        55 => Effect { overwrites: followed >= b, ..into_a(in_list(b, c)) },
         // FORNPREP, FORNLOOP
         56 | 57 => only(reads(&[a, a + 1, a + 2]), Flow::Branch),
         // FORGLOOP and the FORGPREPs. A loop over a result does not look at the results after it.
-        58 => Effect { overwrites: own > a, ..only(None, Flow::Branch) },
+        58 => Effect { overwrites: followed > a, ..only(None, Flow::Branch) },
         59 | 61 | 76 => only(reads(&[a]), Flow::Jump(word >> 16)),
         // GETVARARGS
-        63 => Effect { overwrites: is_among(own, a, b), ..Effect::default() },
+        63 => Effect { overwrites: is_among(followed, a, b), ..Effect::default() },
         // CAPTURE, of a local unless `a` is 2.
         70 => only(reads(&[b]).filter(|_| a != 2), Flow::Next),
         // SUBRK, DIVRK

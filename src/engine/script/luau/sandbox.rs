@@ -90,7 +90,7 @@ impl Sandbox {
                 let of_indexes = lua.named_registry_value(functions::INDEX_METATABLE)?;
                 let roots =
                     [all, frozen, of_indexes].into_iter().chain(globals.builtin.iter().cloned());
-                host.keeper.share(&lua, layout, roots.map(Value::Table).collect())?;
+                host.kept_modules.share(&lua, layout, roots.map(Value::Table).collect())?;
             }
         }
         Ok(Sandbox { lua, globals })

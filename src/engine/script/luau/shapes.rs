@@ -40,7 +40,9 @@ impl Shapes {
         names: &[u8],
     ) -> mlua::Result<()> {
         let hash = xxh3_64(names);
-        if let Some((_, shape)) = self.known.get(&hash).filter(|(own, _)| **own == *names) {
+        if let Some((_, shape)) =
+            self.known.get(&hash).filter(|(known_names, _)| **known_names == *names)
+        {
             return stack.push(shape).map(|()| stack.pop_shape(table));
         }
         self.misses += 1;

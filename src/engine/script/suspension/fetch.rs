@@ -80,13 +80,13 @@ impl Fetch {
     /// The random values that name this request's resource or idempotency key, if `next` is for the same one. With new random values, the
     /// receiver would apply both requests.
     fn shared_names(&self, next: &Fetch) -> Suffixes {
-        let (own, other) = (&self.send, &next.send);
-        if (&own.endpoint, &own.request.path) != (&other.endpoint, &other.request.path) {
+        let (this, other) = (&self.send, &next.send);
+        if (&this.endpoint, &this.request.path) != (&other.endpoint, &other.request.path) {
             return Suffixes::new();
         }
-        let key = (next.has_own_key && own.key == other.key).then_some(&own.key);
+        let key = (next.has_own_key && this.key == other.key).then_some(&this.key);
         find_suffixes(
-            key.into_iter().chain([&own.request.path]).map(String::as_bytes),
+            key.into_iter().chain([&this.request.path]).map(String::as_bytes),
             &self.values,
         )
     }
@@ -125,34 +125,35 @@ impl Replay {
 
     /// The requests that this run has repeated, or else the others.
     fn requests(&self, are_repeated: bool) -> impl Iterator<Item = &Fetch> {
-        let own = self.results.iter().filter(move |(_, is_taken)| *is_taken == are_repeated);
-        own.map(|(result, _)| &result.0)
+        let selected = self.results.iter().filter(move |(_, is_taken)| *is_taken == are_repeated);
+        selected.map(|(result, _)| &result.0)
     }
 
     /// The random values that a run must withdraw: it has drawn them, but has not repeated the requests that contained them. A run that
     /// ends at a `next` request may still repeat those from other places.
     pub(in crate::script) fn misplaced(&self, drawn: &Suffixes, next: Option<&Fetch>) -> Suffixes {
-        let skipped =
-            self.requests(false).filter(|own| next.is_none_or(|next| next.site == own.site));
+        let skipped = self
+            .requests(false)
+            .filter(|earlier| next.is_none_or(|next| next.site == earlier.site));
         let is_misplaced = |suffix: &&u128| {
             next.map_or(drawn, |next| &next.values).contains(suffix)
-                && !self.requests(true).any(|own| own.values.contains(suffix))
+                && !self.requests(true).any(|earlier| earlier.values.contains(suffix))
         };
         let mut misplaced = Suffixes::new();
-        for own in skipped {
-            let names = next.map(|next| own.shared_names(next)).unwrap_or_default();
-            misplaced.extend(own.values.difference(&names).filter(is_misplaced));
+        for earlier in skipped {
+            let names = next.map(|next| earlier.shared_names(next)).unwrap_or_default();
+            misplaced.extend(earlier.values.difference(&names).filter(is_misplaced));
         }
         misplaced
     }
 
     /// For each earlier request that `next` may be with shifted values: the swaps that would shift them back.
     pub(in crate::script) fn swaps_for(&self, next: &Fetch) -> Vec<Vec<(Origin, Origin)>> {
-        let swaps = |own: &Fetch| {
-            let pairs = own.origins.iter().copied().zip(next.origins.iter().copied());
+        let swaps = |earlier: &Fetch| {
+            let pairs = earlier.origins.iter().copied().zip(next.origins.iter().copied());
             let swaps: Vec<_> =
                 pairs.filter(|(sent, drawn)| sent.0 == drawn.0 && sent != drawn).collect();
-            (own.site == next.site && !swaps.is_empty()).then_some(swaps)
+            (earlier.site == next.site && !swaps.is_empty()).then_some(swaps)
         };
         self.requests(false).filter_map(swaps).collect()
     }
@@ -160,10 +161,10 @@ impl Replay {
     /// Returns true if a request replaces one that was sent with the same key of the script's. Its receiver would replay the
     /// response to the first. The call then fails, so all requests count as repeated: it must not run again with new random values.
     pub(in crate::script) fn reuses_key(&mut self, next: &Fetch) -> bool {
-        let is_replaced = |own: &Fetch| {
-            own.send.key == next.send.key
-                && own.send.endpoint == next.send.endpoint
-                && own.site == next.site
+        let is_replaced = |earlier: &Fetch| {
+            earlier.send.key == next.send.key
+                && earlier.send.endpoint == next.send.endpoint
+                && earlier.site == next.site
         };
         let is_reused = next.has_own_key && self.requests(false).any(is_replaced);
         self.results.iter_mut().for_each(|(_, is_taken)| *is_taken |= is_reused);

@@ -161,20 +161,21 @@ fn a_hash_without_a_version_is_of_version_1_0() {
 fn an_escaped_delimiter_is_redirected_before_its_handler_runs() {
     let source = "kvdb.set('a', 1) kvdb.serve({['POST /@me/:x'] = function(p) return p end})";
     let outcome = app("POST", "/%40me/%40").run(source);
-    let answer = outcome.result.unwrap();
+    let response = outcome.result.unwrap();
     let location = ("location".to_owned(), "/@me/%40?a=%20".to_owned());
-    assert_eq!((answer.status, answer.headers, outcome.writes), (308, vec![location], vec![]));
+    assert_eq!((response.status, response.headers, outcome.writes), (308, vec![location], vec![]));
     assert_eq!(app("POST", "/@me/%40").prints(source), r#"{"x":"@"}"#);
 }
 
 #[test]
 fn a_script_keeps_its_own_type_of_json() {
-    for (own, sent) in [
+    for (declared, sent) in [
         ("application/problem+json", "application/problem+json"),
         ("text/html", "application/json"),
     ] {
-        let source =
-            format!("kvdb.header['content-type'] = '{own}' kvdb.respond(422, {{title = 'x'}})");
+        let source = format!(
+            "kvdb.header['content-type'] = '{declared}' kvdb.respond(422, {{title = 'x'}})"
+        );
         let headers = app("POST", "/").run(&source).result.unwrap().headers;
         assert!(headers.contains(&("content-type".to_owned(), sent.to_owned())), "{headers:?}");
     }

@@ -16,7 +16,7 @@ fn play(steps: &[(u64, &str, &str)]) {
         world.store.put(keyspace::meta_key(BUCKET), encoding::encode(&meta).unwrap().into());
         let outcome = world.run(&format!("{MODULES} local p = kvdb.print\n{code}"));
         let shown = match &outcome.result {
-            Ok(answer) => answer.body.escape_ascii().to_string(),
+            Ok(response) => response.body.escape_ascii().to_string(),
             Err(error) => {
                 assert!(error.to_string().starts_with("script `test` line 2"), "{error}");
                 ErrorCode::of(error).status().as_str().to_owned()

@@ -136,10 +136,10 @@ fn a_call_ends_in_the_same_way_with_and_without_an_exception() {
             let source = format!("kvdb.set('a', 1) {place}")
                 .replace("END", end)
                 .replace("LATE", "kvdb.set('late', 1)");
-            let [own, expected] = [&mut quick, &mut plain]
+            let [actual, expected] = [&mut quick, &mut plain]
                 .map(|world| world.run(&source))
                 .map(|ran| (golden(&ran), ran.cost.fuel, ran.log));
-            assert_eq!(own, expected, "{source}");
+            assert_eq!(actual, expected, "{source}");
         }
     }
 }
@@ -335,9 +335,9 @@ fn list_returns_keys_in_order() {
     }
     let values = "for _, p in ipairs(kvdb.list('a:', {values = true})) do kvdb.print(p[1], '=', p[2], ' ') end";
     assert_eq!(world.prints(values), "a:1=A:1 a:2=A:2 a:3=A:3 ");
-    let own =
+    let source =
         "kvdb.set('a:0', 'x') kvdb.delete('a:2') kvdb.print(table.concat(kvdb.list('a:'), ','))";
-    assert_eq!(world.prints(own), "a:0,a:1,a:3");
+    assert_eq!(world.prints(source), "a:0,a:1,a:3");
     for bad in [
         "{}",
         "'a', 5",

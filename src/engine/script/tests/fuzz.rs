@@ -303,7 +303,7 @@ fn expression() -> impl Strategy<Value = String> {
 fn statement() -> impl Strategy<Value = String> {
     // No key is a table or a function: `pairs` would return them in another order in each run.
     let at = one_of(SCALARS);
-    let own = one_of(&[
+    let assignable = one_of(&[
         "kvdb.status",
         "kvdb.scope.prefix",
         "kvdb.scope.permissions",
@@ -316,7 +316,7 @@ fn statement() -> impl Strategy<Value = String> {
         2 => expression().prop_map(|value| format!("kvdb.print(tostring({value}))")),
         1 => (at.clone(), expression()).prop_map(|(at, value)| format!("b[{at}] = {value}")),
         1 => (at, expression()).prop_map(|(at, value)| format!("kvdb.header[{at}] = {value}")),
-        2 => (own, expression()).prop_map(|(name, value)| format!("{name} = {value}")),
+        2 => (assignable, expression()).prop_map(|(name, value)| format!("{name} = {value}")),
         1 => expression().prop_map(|value| format!("if n == 1 then error({value}) end")),
     ];
     simple.prop_recursive(3, 16, 4, |inner| {
@@ -372,11 +372,11 @@ fn judge(outcome: &Outcome) -> TestCaseResult {
     let limit = Duration::from_millis(TIGHT.time_ms) + MARGIN;
     prop_assert!(outcome.took < limit, "took {:?}", outcome.took);
     let text = match &outcome.result {
-        Ok(answer) => {
-            let kept = answer.status < 400 || answer.committed;
+        Ok(response) => {
+            let kept = response.status < 400 || response.committed;
             prop_assert!(kept || outcome.rows.is_empty(), "writes of a refused call");
-            prop_assert!(answer.body.len() <= TIGHT.output_bytes);
-            String::from_utf8_lossy(&answer.body).into_owned()
+            prop_assert!(response.body.len() <= TIGHT.output_bytes);
+            String::from_utf8_lossy(&response.body).into_owned()
         }
         Err(error) => {
             prop_assert!(outcome.rows.is_empty(), "writes of a failed call");

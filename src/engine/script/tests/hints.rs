@@ -48,8 +48,8 @@ fn what_does_not_exist_is_named_with_what_there_is() {
     let message = world().script("m", "\n\nkvdb.gett('a')").fails("require('m')");
     assert!(message.ends_with("`kvdb.gett` is nil, use `kvdb.get`"), "{message}");
     // Messages of a script are its own.
-    let own = "kvdb.print(select(2, pcall(error, 'ngx.say(int64)', 0)))";
-    assert_eq!(world().prints(own), "ngx.say(int64)");
+    let source = "kvdb.print(select(2, pcall(error, 'ngx.say(int64)', 0)))";
+    assert_eq!(world().prints(source), "ngx.say(int64)");
 }
 
 #[test]

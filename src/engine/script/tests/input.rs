@@ -305,7 +305,7 @@ fn input_that_would_not_be_read_is_rejected() {
         let pairs = body
             .split('&')
             .filter(|_| media == FORM)
-            .map(|own| own.split_once('=').unwrap_or((own, "")));
+            .map(|pair| pair.split_once('=').unwrap_or((pair, "")));
         world.vars = pairs.map(|(name, value)| (name.into(), value.into())).collect();
         world.request = HttpRequest {
             body: body.into(),
@@ -316,9 +316,9 @@ fn input_that_would_not_be_read_is_rejected() {
         let outcome = world.run(&format!(
             "kvdb.print(tostring(kvdb.input({{v = {{'boolean', default = false}}}}).v)) {more}"
         ));
-        let answer = outcome.result.unwrap();
-        assert!(answer.body.starts_with(start.as_bytes()), "{body}: {answer:?}");
-        assert_eq!(answer.status, if start.starts_with('`') { 400 } else { 200 }, "{body}");
+        let response = outcome.result.unwrap();
+        assert!(response.body.starts_with(start.as_bytes()), "{body}: {response:?}");
+        assert_eq!(response.status, if start.starts_with('`') { 400 } else { 200 }, "{body}");
         assert!(!outcome.log.concat().contains("secret"));
     }
 }

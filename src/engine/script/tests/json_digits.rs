@@ -141,11 +141,11 @@ fn fields_are_encoded_in_the_same_way_with_and_without_the_layout() {
                 "local t = {{a = {first}, b = {second}, c = 'c', d = 4}} {change}
                 kvdb.print(pcall(kvdb.json.set, 'k', t)) kvdb.print(kvdb.get('k'))"
             );
-            let [own, expected] = [&mut quick, &mut plain].map(|world| {
+            let [actual, expected] = [&mut quick, &mut plain].map(|world| {
                 let ran = world.run(&source);
                 (ran.result.unwrap().body, ran.cost.fuel)
             });
-            assert_eq!(own, expected, "{source}");
+            assert_eq!(actual, expected, "{source}");
         }
     }
 }

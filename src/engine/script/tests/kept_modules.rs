@@ -251,8 +251,8 @@ fn a_dry_run_says_which_modules_are_not_kept_and_that_is_true() {
         call.call.kind = CallKind::DryRun(None);
         let unkept =
             world.vm.run(&call, world.transaction(), Rc::new(Counting::default())).unkept_modules;
-        let is_expected = unkept.first().map_or(reason.is_empty(), |own| {
-            !reason.is_empty() && own.starts_with(&format!("`{name}`: {reason}"))
+        let is_expected = unkept.first().map_or(reason.is_empty(), |first| {
+            !reason.is_empty() && first.starts_with(&format!("`{name}`: {reason}"))
         });
         assert!(is_expected && world.vm.kept_bytes() == 0, "{name}: {unkept:?}");
         (0..2).for_each(|_| drop(world.run("require('base')")));

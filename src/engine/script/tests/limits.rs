@@ -242,7 +242,7 @@ fn json_has_a_maximum_depth_and_size_timed() {
     let outcome = timed().run(wide);
     assert!(outcome.took < Duration::from_millis(1500), "{:?}", outcome.took);
     match outcome.result {
-        Ok(answer) => assert!(answer.body.starts_with(b"nil")),
+        Ok(response) => assert!(response.body.starts_with(b"nil")),
         Err(error) => assert!(matches!(error, Error::ScriptLimit { .. })),
     }
     assert_eq!(tight().limited("kvdb.json.decode('[' .. ('[],'):rep(200000) .. '1]')"), "memory");

@@ -235,8 +235,8 @@ fn an_error_handler_that_finds_no_memory_is_the_limit() {
             );
         }
     }
-    let own = world().run("error('error in error handling', 0)");
-    assert!(matches!(own.result, Err(Error::Script { .. })), "{:?}", own.result);
+    let raised = world().run("error('error in error handling', 0)");
+    assert!(matches!(raised.result, Err(Error::Script { .. })), "{:?}", raised.result);
 }
 
 #[test]

@@ -261,8 +261,8 @@ impl World {
 
     /// Runs a script that must succeed, and returns what it printed.
     fn prints(&mut self, source: &str) -> String {
-        let answer = self.run(source).result.unwrap();
-        String::from_utf8(answer.body.to_vec()).unwrap()
+        let response = self.run(source).result.unwrap();
+        String::from_utf8(response.body.to_vec()).unwrap()
     }
 
     /// Runs a script that must fail, and returns the message.
@@ -289,12 +289,12 @@ fn golden(outcome: &Outcome) -> String {
     let mut text = String::new();
     match &outcome.result {
         Err(error) => writeln!(text, "error: {error}").unwrap(),
-        Ok(answer) => {
-            writeln!(text, "{}", answer.status).unwrap();
-            for (name, value) in &answer.headers {
+        Ok(response) => {
+            writeln!(text, "{}", response.status).unwrap();
+            for (name, value) in &response.headers {
                 writeln!(text, "{name}: {value}").unwrap();
             }
-            writeln!(text, "{}", format!("> {}", answer.body.escape_ascii()).trim_end()).unwrap();
+            writeln!(text, "{}", format!("> {}", response.body.escape_ascii()).trim_end()).unwrap();
         }
     }
     for (key, value) in &outcome.writes {

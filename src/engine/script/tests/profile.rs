@@ -13,7 +13,7 @@ fn profile(world: &mut World, source: &str) -> Vec<LineCost> {
     let txn = world.transaction();
     let mut report = world.vm.run(&call, txn, Rc::new(Counting::default()));
     report.result.unwrap();
-    report.lines.sort_by_key(|own| own.line);
+    report.lines.sort_by_key(|cost| cost.line);
     report.lines
 }
 
@@ -43,8 +43,8 @@ fn only_a_dry_run_or_a_long_call_is_profiled() {
     let counts = |script, line| {
         lines
             .iter()
-            .find(|own| own.script == script && own.line == line)
-            .map(|own| (own.reads, own.writes))
+            .find(|cost| cost.script == script && cost.line == line)
+            .map(|cost| (cost.reads, cost.writes))
     };
     assert_eq!(
         [counts("module", 2), counts("test", 3), counts("test", 4)],
@@ -66,7 +66,7 @@ fn the_same_lines_are_listed_however_long_they_take() {
         // After a line break, the implicit `return` is on a line that the user did not write.
         for end in ["", "\n", "\r\n", "\n-- The end.\n"] {
             let source = format!("{statement}\n{statement}\n\n{statement}{end}");
-            let lines: Vec<_> = profile(&mut world, &source).iter().map(|own| own.line).collect();
+            let lines: Vec<_> = profile(&mut world, &source).iter().map(|cost| cost.line).collect();
             assert_eq!(lines, [1, 2, 4], "{source:?}");
         }
     }
@@ -78,7 +78,7 @@ fn no_line_after_the_end_of_a_source_is_listed() {
     // The third source ends exactly at a periodic sample.
     for source in ["local x = 1\n", "require('module')\n", "for _ = 1, 10179 do end\n"] {
         let lines = profile(&mut world, source);
-        assert!(!lines.is_empty() && lines.iter().all(|own| own.line == 1), "{lines:?}");
+        assert!(!lines.is_empty() && lines.iter().all(|cost| cost.line == 1), "{lines:?}");
     }
 }
 
@@ -86,7 +86,7 @@ fn no_line_after_the_end_of_a_source_is_listed() {
 fn a_slow_host_function_after_a_long_loop_is_listed() {
     let source = "local s = string.rep('\\n', 200000) for _ = 1, 12000 do end\nkvdb.json.encode(s)\nkvdb.print()";
     let lines = profile(&mut world(), source);
-    assert!(lines.iter().any(|own| own.line == 2 && own.micros > 0), "{lines:?}");
+    assert!(lines.iter().any(|cost| cost.line == 2 && cost.micros > 0), "{lines:?}");
 }
 
 #[test]
@@ -115,10 +115,10 @@ fn a_long_call_looks_up_its_line_only_now_and_then_heavy() {
 fn a_long_loop_shares_its_steps_fairly_and_keeps_reads_and_writes_on_their_lines() {
     let source = "for _ = 1, 30000 do\ntable.create(1)\nkvdb.get('k')\nkvdb.set('k', 1)\nend";
     let lines = profile(&mut world(), source);
-    let in_thousands = |own: &LineCost| (own.reads.div_ceil(1000), own.writes.div_ceil(1000));
+    let in_thousands = |cost: &LineCost| (cost.reads.div_ceil(1000), cost.writes.div_ceil(1000));
     let counts: Vec<_> = lines.iter().take(4).map(in_thousands).collect();
     assert_eq!(counts, [(0, 0), (0, 0), (30, 0), (0, 30)], "{lines:?}");
-    assert!(lines.iter().take(4).all(|own| own.fuel > 8000), "{lines:?}");
+    assert!(lines.iter().take(4).all(|cost| cost.fuel > 8000), "{lines:?}");
 }
 
 #[test]
@@ -130,7 +130,8 @@ fn reads_and_writes_after_a_long_loop_are_exact() {
             "for _ = 1, 9000 do os.time() {statement} end\nkvdb.get('a')\nkvdb.set('a', 1)"
         );
         let lines = profile(&mut world(), &source);
-        let counts: Vec<_> = lines.iter().map(|own| (own.line, own.reads, own.writes)).collect();
+        let counts: Vec<_> =
+            lines.iter().map(|cost| (cost.line, cost.reads, cost.writes)).collect();
         assert_eq!(counts, [(1, reads, writes), (2, 1, 0), (3, 0, 1)], "{source}");
     }
 }

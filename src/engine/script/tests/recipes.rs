@@ -77,7 +77,7 @@ fn status(outcome: &Outcome) -> u16 {
     outcome
         .result
         .as_ref()
-        .map_or_else(|error| ErrorCode::of(error).status().as_u16(), |answer| answer.status)
+        .map_or_else(|error| ErrorCode::of(error).status().as_u16(), |response| response.status)
 }
 
 #[test]

@@ -169,8 +169,8 @@ fn error_values_that_are_no_strings_have_a_message() {
             format!("script `test` line 2: the error is a {kind}, not a message: {remedy}")
         );
     }
-    let own = "error(setmetatable({}, {__tostring = function() return 'own words' end}))";
-    assert_eq!(world().fails(own), "script `test` line 1: own words");
+    let source = "error(setmetatable({}, {__tostring = function() return 'own words' end}))";
+    assert_eq!(world().fails(source), "script `test` line 1: own words");
     let caught = "local ok, e = pcall(error, {code = 7}) kvdb.print(ok, ' ', e.code)";
     assert_eq!(world().prints(caught), "false 7");
     world().fails("error(nil)");
@@ -339,9 +339,9 @@ fn print_writes_a_line_of_the_log() {
     let outcome = world.run("print('a', 1, nil, {}, kvdb.json.null) print() print(kvdb.get('a'))");
     assert_eq!(outcome.log, ["a 1 nil table null", "", "1"]);
     assert_eq!(outcome.result.unwrap().body, "");
-    let own =
+    let source =
         "print(setmetatable({}, {__tostring = function() kvdb.log('inner') return 'mine' end}))";
-    assert_eq!(world.run(own).log, ["inner", "mine"]);
+    assert_eq!(world.run(source).log, ["inner", "mine"]);
 }
 
 #[test]

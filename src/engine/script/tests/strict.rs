@@ -45,9 +45,13 @@ fn an_error_status_after_output_keeps_the_response_but_no_write() {
         ("kvdb.exit(201)", true),
     ] {
         let outcome = world().run(&format!("kvdb.set('k', 1) kvdb.say('text') {code}"));
-        let answer = outcome.result.unwrap();
-        assert_eq!((answer.status, &answer.body[..]), (200, &b"text\n"[..]), "{code}");
-        assert_eq!((answer.is_completed(), !outcome.rows.is_empty()), (is_kept, is_kept), "{code}");
+        let response = outcome.result.unwrap();
+        assert_eq!((response.status, &response.body[..]), (200, &b"text\n"[..]), "{code}");
+        assert_eq!(
+            (response.is_completed(), !outcome.rows.is_empty()),
+            (is_kept, is_kept),
+            "{code}"
+        );
     }
 }
 

@@ -282,7 +282,7 @@ fn has_field_read(before: &[Located<'_>], after: &[Located<'_>]) -> bool {
     let uses = (0..after.len().min(LOOK_AHEAD / 4)).find_map(|at| match after.split_at(at) {
         ([.., (_, Sign("." | ":"))], _) => None,
         (_, [(_, Word("function" | "for")), ..]) => Some(false),
-        (earlier, [(_, Word(own)), rest @ ..]) if own == name => match (earlier, rest) {
+        (earlier, [(_, Word(word)), rest @ ..]) if word == name => match (earlier, rest) {
             ([.., (_, Word("local"))], _) => Some(false),
             (_, [(_, Sign("=")), (_, next), ..]) if *next != Sign("=") => Some(false),
             _ => is_field(rest).then_some(true),

@@ -69,7 +69,7 @@ impl Linter {
     pub fn lint(&self, name: &str, source: &str, scripts: &BTreeSet<String>) -> Vec<Finding> {
         let tokens = tokens(source);
         let is_global = |name| {
-            let declares = |pair: &[Located<'_>]| matches!(pair, [(_, Token::Word("local" | "function")), (_, Token::Word(own))] if *own == name);
+            let declares = |pair: &[Located<'_>]| matches!(pair, [(_, Token::Word("local" | "function")), (_, Token::Word(word))] if *word == name);
             !tokens.windows(2).any(declares)
         };
         let (has_kvdb, has_require) = (is_global("kvdb"), is_global("require"));
@@ -204,7 +204,7 @@ fn check_route<'s>(
     };
     let methods = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "ALL", "ANY"];
     let has_method = text.split_once(' ').is_some_and(|(method, path)| {
-        methods.iter().any(|own| own.eq_ignore_ascii_case(method))
+        methods.iter().any(|known| known.eq_ignore_ascii_case(method))
             && path.trim_start().starts_with('/')
     });
     let is_route = entries.is_some() || (has_method && *value == Word("function"));

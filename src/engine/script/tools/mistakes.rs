@@ -64,15 +64,15 @@ fn check_globals(
             _ => _ = places.entry((name, line_of(*at))).or_insert(*at),
         }
     }
-    known.extend(uses.iter().filter(|own| own.is_assignment).map(|own| own.name));
+    known.extend(uses.iter().filter(|global| global.is_assignment).map(|global| global.name));
     let names: BTreeSet<_> = places
         .keys()
         .map(|(name, _)| *name)
         .chain(known.iter().copied())
         .filter(|name| name.len() <= NAME_BYTES_MAX)
         .collect();
-    uses.sort_by_key(|own| own.line);
-    let reported = uses.iter().filter(|own| known.insert(own.name));
+    uses.sort_by_key(|global| global.line);
+    let reported = uses.iter().filter(|global| known.insert(global.name));
     let describe = |&GlobalUse { name, line, .. }| {
         let others =
             names.iter().copied().filter(|other| *other != name && name.len() <= NAME_BYTES_MAX);
@@ -102,7 +102,7 @@ fn check_call(tokens: &[Located<'_>], call: Call) -> Option<Finding> {
         arguments
             .windows(3)
             .take(LOOK_AHEAD)
-            .any(|own| matches!(own, [(_, Sign(",")), (_, Word("nil")), (_, Sign(","))]))
+            .any(|window| matches!(window, [(_, Sign(",")), (_, Word("nil")), (_, Sign(","))]))
     };
     let message = match (*library, *name, arguments) {
         ("kvdb", "get", _)

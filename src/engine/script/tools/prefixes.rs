@@ -30,9 +30,9 @@ pub(in crate::script) fn open_prefixes<'s>(
     let mut by_name: HashMap<_, Vec<_>> = HashMap::new();
     for (call, name) in calls.iter().filter_map(|call| Some((call, callee(tokens, call.open)?))) {
         let is_field = matches!(tokens.split_at(call.open).0, [.., _, (_, Sign("." | ":")), _]);
-        let own = by_name.entry(name).or_default();
-        if own.len() < HELPER_CALLS_MAX && !is_ours(tokens, call.open) {
-            own.push((call.open - if is_field { 3 } else { 1 }, call.close));
+        let helper_calls = by_name.entry(name).or_default();
+        if helper_calls.len() < HELPER_CALLS_MAX && !is_ours(tokens, call.open) {
+            helper_calls.push((call.open - if is_field { 3 } else { 1 }, call.close));
         }
     }
     let finding = |call: &Call| {
@@ -169,9 +169,9 @@ fn uses_of_variable<'t>(
             // Another function may have a parameter of this name.
             (_, [(_, Word("function")), ..]) => false,
             ([.., (_, Sign("." | "{" | ","))], _) => true,
-            (_, [(_, own), (_, Sign("..")), (_, Sign("=")), ..]) => Some(own) != name,
-            (_, [(_, own), (_, Sign("=")), (_, next), ..]) => {
-                Some(own) != name || *next == Sign("=")
+            (_, [(_, token), (_, Sign("..")), (_, Sign("=")), ..]) => Some(token) != name,
+            (_, [(_, token), (_, Sign("=")), (_, next), ..]) => {
+                Some(token) != name || *next == Sign("=")
             }
             _ => true,
         })

@@ -147,11 +147,11 @@ fn script(source: String) -> Script {
 
 fn without_entry(error: Error) -> Error {
     let Error::Script { message, traceback } = error else { return error };
-    let own = |text: String| {
+    let without_runner = |text: String| {
         text.lines().filter(|line| !line.starts_with(ENTRY)).collect::<Vec<_>>().join("\n")
     };
     let message = message.trim_start_matches(&format!("script `{ENTRY}` line 1: ")).to_owned();
-    Error::Script { message, traceback: traceback.map(own) }
+    Error::Script { message, traceback: traceback.map(without_runner) }
 }
 
 /// Adds `test`, and takes from `kvdb` what would act on the wrong bucket.
@@ -162,34 +162,34 @@ fn install(
     tests: &Rc<dyn TestHost>,
 ) -> mlua::Result<()> {
     let node = lua.create_table()?;
-    let own = Rc::clone(tests);
+    let runner = Rc::clone(tests);
     node.raw_set(
         "select",
-        function(lua, host, move |_, _, names| Ok(own.select(names).map(|index| index + 1)))?,
+        function(lua, host, move |_, _, names| Ok(runner.select(names).map(|index| index + 1)))?,
     )?;
-    let own = Rc::clone(tests);
+    let runner = Rc::clone(tests);
     node.raw_set(
         "send",
-        function(lua, host, move |_, lua, (request, mock)| send(&*own, lua, &request, &mock))?,
+        function(lua, host, move |_, lua, (request, mock)| send(&*runner, lua, &request, &mock))?,
     )?;
-    let own = Rc::clone(tests);
-    node.raw_set("now", function(lua, host, move |_, _, ()| Ok(own.now()))?)?;
-    let own = Rc::clone(tests);
+    let runner = Rc::clone(tests);
+    node.raw_set("now", function(lua, host, move |_, _, ()| Ok(runner.now()))?)?;
+    let runner = Rc::clone(tests);
     let advance =
-        move |_: &Host, lua: &Lua, by: String| own.advance(&by).map_err(|why| raise(lua, &why));
+        move |_: &Host, lua: &Lua, by: String| runner.advance(&by).map_err(|why| raise(lua, &why));
     node.raw_set("advance", function(lua, host, advance)?)?;
-    let own = Rc::clone(tests);
+    let runner = Rc::clone(tests);
     let mismatch = move |_: &Host, _: &Lua, (expected, actual): (LuaString, LuaString)| {
-        own.mismatch(expected.to_string_lossy(), actual.to_string_lossy());
+        runner.mismatch(expected.to_string_lossy(), actual.to_string_lossy());
         Ok(())
     };
     node.raw_set("mismatch", function(lua, host, mismatch)?)?;
-    let own = Rc::clone(tests);
+    let runner = Rc::clone(tests);
     node.raw_set(
         "proceed",
         function(lua, host, move |host, lua, response| {
-            let next = proceed(&*own, lua, response);
-            host.session()?.now = own.now();
+            let next = proceed(&*runner, lua, response);
+            host.session()?.now = runner.now();
             next
         })?,
     )?;

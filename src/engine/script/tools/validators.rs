@@ -49,7 +49,7 @@ pub(super) fn early_exits(tokens: &[Located<'_>]) -> Vec<Finding> {
                 let mut rest = after
                     .iter()
                     .take(6)
-                    .take_while(|(_, own)| !matches!(own, Word("end" | "else" | "elseif")));
+                    .take_while(|(_, token)| !matches!(token, Word("end" | "else" | "elseif")));
                 // A function that returns what it has found is a search.
                 let is_search = word == "return"
                     && matches!(after, [(_, Word(value)), ..] if !matches!(*value, "end" | "else" | "elseif"))
@@ -57,7 +57,7 @@ pub(super) fn early_exits(tokens: &[Located<'_>]) -> Vec<Finding> {
                         .iter()
                         .rev()
                         .take(LOOK_AHEAD)
-                        .any(|(_, own)| *own == Word("function"))
+                        .any(|(_, token)| *token == Word("function"))
                     && blocks.contains(&false);
                 if !is_search && !rest.any(is_rejection) {
                     findings.push(Finding {
@@ -127,11 +127,11 @@ mod tests {
 
     #[test]
     fn only_the_syntax_of_regular_expressions_is_reported() {
-        let foreign =
-            [r"[^@\s]+", r"\\d+", r"\w", "[0-9]{5}", "%a{2,}", "%a{2,8}"].map(|own| (own, 1));
+        let foreign = [r"[^@\s]+", r"\\d+", r"\w", "[0-9]{5}", "%a{2,}", "%a{2,8}"]
+            .map(|pattern| (pattern, 1));
         for (pattern, expected) in foreign
             .into_iter()
-            .chain(["%d+", r"[^\n]+", "{%w+}", "%{1}", "%b{}"].map(|own| (own, 0)))
+            .chain(["%d+", r"[^\n]+", "{%w+}", "%{1}", "%b{}"].map(|pattern| (pattern, 0)))
         {
             for (open, close) in [("'", "'"), ("[[", "]]"), ("[=[", "]=]")] {
                 let source = format!(

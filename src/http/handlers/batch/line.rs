@@ -200,7 +200,7 @@ fn string(name: &str, raw: &RawValue) -> Result<String> {
 
 /// A misspelt field must not be ignored.
 fn unknown(fields: &OperationFields<'_>, beside: &str) -> Error {
-    let is_known = |name: &str| RUN_FIELDS.iter().any(|(own, _)| *own == name);
+    let is_known = |name: &str| RUN_FIELDS.iter().any(|(field, _)| *field == name);
     let name = fields.keys().find(|name| beside == "`txn`" || !is_known(name));
     let name = name.unwrap_or_default().escape_debug();
     Error::invalid(format!("`{name}` is not known beside {beside}"))

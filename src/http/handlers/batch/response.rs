@@ -69,7 +69,7 @@ impl Output {
         result: &CallResult,
     ) {
         let response = match result {
-            Ok(answer) => describe(kind, answer),
+            Ok(response) => describe(kind, response),
             Err(failure) => describe_failure(bucket, failure),
         };
         if self.uncounted.is_some_and(|(same, _)| same != (kind, response.status)) {
@@ -119,20 +119,21 @@ pub(super) fn write_line(text: &mut Vec<u8>, response: &BatchResponse) {
     end_line(text, start);
 }
 
-fn describe(kind: Kind, answer: &kv::Response) -> BatchResponse<'_> {
-    let applied = if answer.is_completed() { Applied::Yes } else { Applied::No };
-    let mut response = BatchResponse::new(answer.status, applied);
-    response.replayed = answer.idempotency_replayed;
+fn describe(kind: Kind, call_response: &kv::Response) -> BatchResponse<'_> {
+    let applied = if call_response.is_completed() { Applied::Yes } else { Applied::No };
+    let mut response = BatchResponse::new(call_response.status, applied);
+    response.replayed = call_response.idempotency_replayed;
     if kind == Kind::Operations
-        && let Ok(Results::<&RawValue> { revision, results }) = json::parse(&answer.body)
+        && let Ok(Results::<&RawValue> { revision, results }) = json::parse(&call_response.body)
     {
         return BatchResponse { revision: Some(revision), results: Some(results), ..response };
     }
     let is_default =
         |(name, value): &(String, String)| name == "content-type" && value == "text/plain";
-    response.revision = Some(answer.revision).filter(|revision| *revision > 0);
-    response.headers = (!answer.headers.iter().all(is_default)).then_some(Headers(&answer.headers));
-    (response.body, response.body_base64) = text_fields(&answer.body);
+    response.revision = Some(call_response.revision).filter(|revision| *revision > 0);
+    response.headers =
+        (!call_response.headers.iter().all(is_default)).then_some(Headers(&call_response.headers));
+    (response.body, response.body_base64) = text_fields(&call_response.body);
     response
 }
 

@@ -55,15 +55,15 @@ fn read(store: MemoryStore) -> Transaction {
 /// A bucket with 200 keys `k000`…`k199`, and some of their own.
 fn bucket() -> Transaction {
     let numbered = (0..200).map(|i| (format!("k{i:03}"), "v"));
-    let own = [
+    let special = [
         ("n:int", "42"),
         ("n:large", "9007199254740993"),
         ("n:plus", "+1"),
         ("n:text", "4 2"),
         ("x\ny", "two\nlines"),
     ];
-    let own = own.map(|(key, value)| (key.to_owned(), value));
-    read(stored(numbered.chain(own).map(|(key, value)| (key, value.as_bytes().to_vec()))))
+    let special = special.map(|(key, value)| (key.to_owned(), value));
+    read(stored(numbered.chain(special).map(|(key, value)| (key, value.as_bytes().to_vec()))))
 }
 
 /// A list that holds the only permit of an `Admission`.

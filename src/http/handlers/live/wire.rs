@@ -64,9 +64,11 @@ pub(super) fn end(encoding: Encoding, ending: &Ending) -> Bytes {
         Ending::Unavailable => Message { end: Some("unavailable"), ..Message::default() },
         Ending::Response(result) => {
             let (revision, status, body) = match &**result {
-                Ok(answer) => {
-                    (Some(answer.revision), answer.status, String::from_utf8_lossy(&answer.body))
-                }
+                Ok(response) => (
+                    Some(response.revision),
+                    response.status,
+                    String::from_utf8_lossy(&response.body),
+                ),
                 Err(failure) => {
                     let code = ErrorCode::of(&failure.error);
                     let body = to_json(&ErrorBody { error: describe_error(&failure.error, code) });

@@ -6,17 +6,17 @@ use tokio::sync::oneshot;
 
 use super::*;
 
-async fn start<A, F>(answer: A) -> (SocketAddr, oneshot::Sender<()>, tokio::task::JoinHandle<()>)
+async fn start<A, F>(handler: A) -> (SocketAddr, oneshot::Sender<()>, tokio::task::JoinHandle<()>)
 where
     A: Fn(http::Request<Body>, Origin) -> F + Clone + Send + Sync + 'static,
     F: Future<Output = Response> + Send + 'static,
 {
-    start_within(Limits::new(1024, 0), answer).await
+    start_within(Limits::new(1024, 0), handler).await
 }
 
 async fn start_within<A, F>(
     limits: Limits,
-    answer: A,
+    handler: A,
 ) -> (SocketAddr, oneshot::Sender<()>, tokio::task::JoinHandle<()>)
 where
     A: Fn(http::Request<Body>, Origin) -> F + Clone + Send + Sync + 'static,
@@ -28,15 +28,15 @@ where
     let shutdown = async {
         let _ = stopped.await;
     };
-    (addr, stop, tokio::spawn(serve_within(limits, listener, None, answer, shutdown)))
+    (addr, stop, tokio::spawn(serve_within(limits, listener, None, handler, shutdown)))
 }
 
 async fn exchange(addr: SocketAddr, text: &str) -> String {
     let mut stream = TcpStream::connect(addr).await.unwrap();
     stream.write_all(text.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    response
 }
 
 async fn echo(request: http::Request<Body>, origin: Origin) -> Response {
@@ -46,17 +46,17 @@ async fn echo(request: http::Request<Body>, origin: Origin) -> Response {
 #[tokio::test]
 async fn path_and_client_address_reach_the_handler_unchanged() {
     let (addr, _stop, _) = start(echo).await;
-    let answer =
+    let response =
         exchange(addr, "GET /b//a%2Fb/../ HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").await;
-    assert!(answer.ends_with("/b//a%2Fb/../ 127.0.0.1"), "{answer}");
+    assert!(response.ends_with("/b//a%2Fb/../ 127.0.0.1"), "{response}");
 }
 
 #[tokio::test]
 async fn the_answer_to_head_has_a_length_and_no_body() {
     let (addr, _stop, _) = start(echo).await;
-    let answer = exchange(addr, "HEAD /b HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").await;
-    assert!(answer.contains("content-length: 12\r\n"), "{answer}");
-    assert!(answer.ends_with("\r\n\r\n"), "{answer}");
+    let response = exchange(addr, "HEAD /b HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").await;
+    assert!(response.contains("content-length: 12\r\n"), "{response}");
+    assert!(response.ends_with("\r\n\r\n"), "{response}");
 }
 
 #[tokio::test]
@@ -75,9 +75,9 @@ async fn a_client_can_see_that_a_body_broke_off() {
         }
     };
     let (addr, _stop, _) = start(broken).await;
-    let answer = exchange(addr, "GET /b HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").await;
-    assert!(answer.contains("transfer-encoding: chunked") && answer.contains("begun"));
-    assert!(!answer.contains("\r\n0\r\n"), "the chunk that ends a body: {answer}");
+    let response = exchange(addr, "GET /b HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").await;
+    assert!(response.contains("transfer-encoding: chunked") && response.contains("begun"));
+    assert!(!response.contains("\r\n0\r\n"), "the chunk that ends a body: {response}");
     let head = exchange(addr, "HEAD /b HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").await;
     assert!(!head.contains("content-length"), "no length that a GET's answer lacks: {head}");
 }
@@ -89,8 +89,8 @@ async fn garbage_and_silent_clients_do_not_stop_the_accept_loop() {
     let mut half = TcpStream::connect(addr).await.unwrap();
     half.write_all(b"GET / HT").await.unwrap();
     assert!(exchange(addr, "\0\0garbage\r\n\r\n").await.contains("400"));
-    let answer = exchange(addr, "GET /b HTTP/1.0\r\n\r\n").await;
-    assert!(answer.ends_with("/b 127.0.0.1"), "{answer}");
+    let response = exchange(addr, "GET /b HTTP/1.0\r\n\r\n").await;
+    assert!(response.ends_with("/b 127.0.0.1"), "{response}");
 }
 
 #[tokio::test]
@@ -153,9 +153,9 @@ async fn a_tls_handshake_is_finished_at_shutdown_timed() {
     let config = ClientTls::load(&trusting).unwrap().config(&[b"http/1.1"]).unwrap();
     let mut client = tls::connect(config, "127.0.0.1", client).await.unwrap();
     client.write_all(b"GET /b HTTP/1.0\r\n\r\n").await.unwrap();
-    let mut answer = String::new();
-    client.read_to_string(&mut answer).await.unwrap();
-    assert!(answer.ends_with("/b 127.0.0.1"), "{answer}");
+    let mut response = String::new();
+    client.read_to_string(&mut response).await.unwrap();
+    assert!(response.ends_with("/b 127.0.0.1"), "{response}");
     served.await.unwrap();
 }
 

@@ -16,22 +16,22 @@ const ANSWER_WAIT: Duration = Duration::from_millis(200);
 /// Sends bytes and returns the answer. If the server keeps the connection open, it is closed after `wait`.
 async fn exchange(address: SocketAddr, bytes: &[u8], wait: Duration) -> String {
     let mut stream = TcpStream::connect(address).await.unwrap();
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     let whole = async {
         // The server does not read all of a request that it refuses early.
         let _ = stream.write_all(bytes).await;
-        let _ = stream.read_to_end(&mut answer).await;
+        let _ = stream.read_to_end(&mut response).await;
     };
     if tokio::time::timeout(wait, whole).await.is_err() {
         let _ = stream.shutdown().await;
-        let _ = stream.read_to_end(&mut answer).await;
+        let _ = stream.read_to_end(&mut response).await;
     }
-    String::from_utf8_lossy(&answer).into_owned()
+    String::from_utf8_lossy(&response).into_owned()
 }
 
 /// The status of the first answer, and the text behind it.
-fn status(answer: &str) -> Option<(u16, &str)> {
-    let (status, rest) = answer.strip_prefix("HTTP/1.1 ")?.split_at_checked(3)?;
+fn status(response: &str) -> Option<(u16, &str)> {
+    let (status, rest) = response.strip_prefix("HTTP/1.1 ")?.split_at_checked(3)?;
     Some((status.parse().ok()?, rest))
 }
 
@@ -51,12 +51,12 @@ fn any_bytes_are_answered_or_the_connection_ends() {
     fuzz(60, (request(), corruption(3)), |(ask, corruption)| {
         let bytes = corrupted(ask.bytes(&subject.names), &corruption);
         runtime.block_on(async {
-            let answer = exchange(address, &bytes, ANSWER_WAIT);
+            let response = exchange(address, &bytes, ANSWER_WAIT);
             // A watch ends only once the node notices that the client is gone.
-            let Ok(answer) = tokio::time::timeout(2 * ANSWER_TIME, answer).await else {
+            let Ok(response) = tokio::time::timeout(2 * ANSWER_TIME, response).await else {
                 return Err(TestCaseError::fail("the connection did not end"));
             };
-            if let Some((status, rest)) = status(&answer) {
+            if let Some((status, rest)) = status(&response) {
                 check_status(status, ask.uri.contains("scripts"), rest)?;
             }
             prop_assert_eq!(PANICS.load(Ordering::Relaxed), 0, "something panicked");

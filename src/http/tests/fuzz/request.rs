@@ -124,7 +124,7 @@ fn uri() -> impl Strategy<Value = String> {
 
 fn path() -> impl Strategy<Value = String> {
     // These cannot change the cluster's members: no request has the admin key.
-    let own: &[&str] = &[
+    let outside_buckets: &[&str] = &[
         "/",
         "/livez",
         "/readyz",
@@ -179,7 +179,7 @@ fn path() -> impl Strategy<Value = String> {
         1 => (1000usize..1100).prop_map(|count| format!("/{}", "k".repeat(count))),
     ];
     let in_bucket = (one_of(bucket), rest).prop_map(|(bucket, rest)| format!("/{bucket}{rest}"));
-    prop_oneof![1 => one_of(own), 9 => in_bucket, 1 => "/[ -~]{0,20}"]
+    prop_oneof![1 => one_of(outside_buckets), 9 => in_bucket, 1 => "/[ -~]{0,20}"]
 }
 
 /// The name of a parameter, of the node or of a script.

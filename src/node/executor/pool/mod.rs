@@ -13,7 +13,7 @@
 //! long request is refused; else such requests could stop the node. A bucket stays in order in either lane: it waits in
 //! one line, or one thread has it.
 //!
-//! The keeper ([`self::threads`]) starts a thread when a lane lacks one. The number of threads is at most the places of the
+//! The spawner (the thread named `keeper`, [`self::threads`]) starts a thread when a lane lacks one. The number of threads is at most the places of the
 //! fast lane plus twice the number of long requests that may run: threads aside or spare, and threads of the slow lane.
 //!
 //! A bucket wakes the thread that has run last, and no more threads take turns than the fast lane has places. So work stays
@@ -47,7 +47,7 @@ pub(super) struct Pool {
     fast_place: Condvar,
     /// Wakes threads of the slow lane that wait for a bucket.
     slow_work: Condvar,
-    /// Wakes the keeper, which waits until a lane lacks a thread.
+    /// Wakes the spawner, which waits until a lane lacks a thread.
     missing_thread: Condvar,
     fast_max: usize,
     /// The threads that the slow lane keeps.
@@ -186,7 +186,7 @@ impl Pool {
                 }
                 return Some(queue);
             }
-            if park(&mut lanes, |own| &mut own.fast_waiting, true) {
+            if park(&mut lanes, |lanes| &mut lanes.fast_waiting, true) {
                 (lanes.fast, lanes.places) = (lanes.fast - 1, lanes.places - 1);
                 return None;
             }
@@ -378,7 +378,7 @@ mod tests {
         pool.schedule(queue(2));
         assert_eq!(bucket(pool.next(Lane::Fast)), 1);
         pool.step_aside().unwrap();
-        // The place is free: the keeper starts another thread, which takes the next bucket.
+        // The place is free: the spawner starts another thread, which takes the next bucket.
         assert_eq!(pool.wait_for_missing_thread(), Some(Lane::Fast));
         assert_eq!(bucket(pool.next(Lane::Fast)), 2);
         assert!(matches!(pool.step_aside(), Err(Error::Overloaded(_))));

@@ -3,7 +3,7 @@
 //! **Threads of the slow lane have a lower priority** (a higher nice value). So scripts that compute for long get less of a
 //! core than the threads that answer clients, send and apply entries, and keep the node in touch with its peers. On Linux
 //! a nice value belongs to a thread, although POSIX says process. A thread inherits it from the thread that starts it, and
-//! without privileges can only raise it. Therefore one thread, the *keeper*, starts all others: it is never niced and runs
+//! without privileges can only raise it. Therefore one thread, the *spawner*, starts all others: it is never niced and runs
 //! no request. And a thread that was niced never goes back. A script there also yields its core many times in one time
 //! slice ([`YIELD_EVERY`]), as long as it has had more than its share.
 //!
@@ -42,7 +42,7 @@ pub(crate) const SHARE_TIME: Duration = Duration::from_millis(20);
 /// Pause before the system is asked again for a thread that it refused.
 const RESTART_PAUSE: Duration = Duration::from_millis(100);
 
-/// The loop of the keeper: starts a thread whenever a lane lacks one.
+/// The loop of the spawner: starts a thread whenever a lane lacks one.
 pub(crate) fn keep_started(
     pool: &Pool,
     mut start: impl FnMut(String, Lane) -> std::io::Result<()>,
@@ -105,14 +105,14 @@ mod tests {
     struct Threads {
         pool: Arc<Pool>,
         started: Arc<Mutex<Vec<JoinHandle<()>>>>,
-        keeper: JoinHandle<()>,
+        spawner: JoinHandle<()>,
     }
 
     impl Threads {
         fn start(pool: Pool, seen: Sender<Seen>) -> Self {
             let (pool, started) = (Arc::new(pool), Arc::new(Mutex::new(Vec::new())));
             let (kept, handles) = (Arc::clone(&pool), Arc::clone(&started));
-            let keeper = std::thread::spawn(move || {
+            let spawner = std::thread::spawn(move || {
                 keep_started(&kept, |name, lane| {
                     let (pool, seen) = (Arc::clone(&kept), seen.clone());
                     let body =
@@ -121,13 +121,13 @@ mod tests {
                     Ok(())
                 });
             });
-            Threads { pool, started, keeper }
+            Threads { pool, started, spawner }
         }
 
         /// Stops the threads, and returns how many there ever were.
         fn stop(self) -> usize {
             self.pool.stop();
-            self.keeper.join().unwrap();
+            self.spawner.join().unwrap();
             let started = std::mem::take(&mut *self.started.lock());
             let count = started.len();
             started.into_iter().for_each(|thread| thread.join().unwrap());

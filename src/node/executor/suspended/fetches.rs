@@ -61,7 +61,7 @@ impl Fetches {
         let all: usize = endpoints.values().map(calls).sum();
         let of_bucket: usize = endpoints
             .iter()
-            .filter(|((own, _), _)| *own == bucket)
+            .filter(|((owner, _), _)| *owner == bucket)
             .map(|(_, places)| calls(places))
             .sum();
         let places = endpoints.entry((bucket, name.clone())).or_insert_with(|| {
@@ -70,7 +70,11 @@ impl Fetches {
         match calls(places) {
             _ if has_fetched => Ok(Arc::clone(places)),
             0 if all < 2 * CALLS_MAX => Ok(Arc::clone(places)),
-            own if own < ENDPOINT_CALLS_MAX && of_bucket < BUCKET_CALLS_MAX && all < CALLS_MAX => {
+            of_endpoint
+                if of_endpoint < ENDPOINT_CALLS_MAX
+                    && of_bucket < BUCKET_CALLS_MAX
+                    && all < CALLS_MAX =>
+            {
                 Ok(Arc::clone(places))
             }
             _ => {
@@ -81,13 +85,13 @@ impl Fetches {
     }
 
     /// Claims a call's idempotency key, or returns the attempt that has it.
-    fn claim(&self, key: (BucketId, Row), own: &mut Fetching) -> Option<watch::Receiver<()>> {
+    fn claim(&self, key: (BucketId, Row), fetching: &mut Fetching) -> Option<watch::Receiver<()>> {
         let mut attempts = self.attempts.lock();
         attempts.retain(|_, attempt| attempt.has_changed().is_ok());
         let attempt = attempts
             .entry(key)
-            .or_insert_with(|| own.claim.insert(watch::Sender::new(())).subscribe());
-        own.claim.is_none().then(|| attempt.clone())
+            .or_insert_with(|| fetching.claim.insert(watch::Sender::new(())).subscribe());
+        fetching.claim.is_none().then(|| attempt.clone())
     }
 }
 

@@ -56,7 +56,7 @@ impl OpenSends {
         let count = |sends: &HashMap<_, usize>| -> usize {
             sends
                 .iter()
-                .filter(|(own, _)| bucket.is_none() || **own == bucket)
+                .filter(|(owner, _)| bucket.is_none() || **owner == bucket)
                 .map(|(_, count)| count)
                 .sum()
         };

@@ -65,10 +65,10 @@ impl Passwords {
         input: Option<PasswordInput>,
     ) {
         let is_full = |queues: &Queues<_, _>| {
-            let own = queues.len_of(bucket);
+            let of_bucket = queues.len_of(bucket);
             // A bucket's first request is always accepted while others flood, up to twice the limit.
-            let all_max = REQUESTS_MAX * self.threads * if own == 0 { 2 } else { 1 };
-            own >= BUCKET_REQUESTS_MAX * self.threads || queues.len() >= all_max
+            let all_max = REQUESTS_MAX * self.threads * if of_bucket == 0 { 2 } else { 1 };
+            of_bucket >= BUCKET_REQUESTS_MAX * self.threads || queues.len() >= all_max
         };
         let is_resumed = queued.is_resumed();
         let waiting = Waiting { queued, input, since: Instant::now() };

@@ -81,14 +81,14 @@ struct Caller {
     bucket: BucketId,
     /// The number of each open call, and true if it counts.
     calls: VecDeque<(u64, bool)>,
-    answers: Answers,
+    responses: Responses,
     /// The highest count that any response had when it began.
     seen: u64,
     /// The count of its last call that counted.
     counted: u64,
 }
 
-enum Answers {
+enum Responses {
     Single(futures::future::LocalBoxFuture<'static, CallResult>),
     Batch(ResponseQueue),
 }
@@ -313,21 +313,21 @@ impl Model {
             )
         };
         let mut requests = Vec::from_iter(calls.iter().map(request));
-        let answers = if size == 1 {
+        let responses = if size == 1 {
             let (request, key) = requests.remove(0);
-            let mut answer =
+            let mut response =
                 async move { executor.execute(bucket, request, key).await }.boxed_local();
-            Answers::Single(match answer.as_mut().now_or_never() {
+            Responses::Single(match response.as_mut().now_or_never() {
                 Some(early) => std::future::ready(early).boxed_local(),
-                None => answer,
+                None => response,
             })
         } else {
-            let answers = ResponseQueue::default();
-            executor.execute_in_order(bucket, requests, &answers).now_or_never().unwrap();
-            Answers::Batch(answers)
+            let responses = ResponseQueue::default();
+            executor.execute_in_order(bucket, requests, &responses).now_or_never().unwrap();
+            Responses::Batch(responses)
         };
         let seen = self.seen.get(&bucket).copied().unwrap_or(0);
-        self.callers.push(Caller { bucket, calls, answers, seen, counted: 0 });
+        self.callers.push(Caller { bucket, calls, responses, seen, counted: 0 });
     }
 
     fn committed_number(&self, bucket: BucketId, key: &str) -> Option<u64> {
@@ -339,19 +339,19 @@ impl Model {
     fn check_responses(&mut self) {
         for mut caller in std::mem::take(&mut self.callers) {
             let mut ready = Vec::new();
-            match &mut caller.answers {
-                Answers::Single(answer) => ready.extend(answer.as_mut().now_or_never()),
+            match &mut caller.responses {
+                Responses::Single(response) => ready.extend(response.as_mut().now_or_never()),
                 // A real caller looks only when it is woken.
-                Answers::Batch(answers) if answers.ready().now_or_never().is_none() => {}
-                Answers::Batch(answers) => answers.take_ready(&mut ready),
+                Responses::Batch(responses) if responses.ready().now_or_never().is_none() => {}
+                Responses::Batch(responses) => responses.take_ready(&mut ready),
             }
-            for answer in ready {
+            for result in ready {
                 let (number, counts) = caller.calls.pop_front().unwrap();
-                if is_rejection(&answer) {
+                if is_rejection(&result) {
                     self.rejected
                         .extend(caller.calls.drain(..).map(|(later, _)| (caller.bucket, later)));
                 }
-                self.check_response(&mut caller, number, counts, answer);
+                self.check_response(&mut caller, number, counts, result);
             }
             self.callers.extend((!caller.calls.is_empty()).then_some(caller));
         }
@@ -362,9 +362,9 @@ impl Model {
         caller: &mut Caller,
         number: u64,
         counts: bool,
-        answer: CallResult,
+        result: CallResult,
     ) {
-        let response = match answer.map_err(|failure| failure.error) {
+        let response = match result.map_err(|failure| failure.error) {
             Ok(response) => response,
             Err(Error::Unknown(_)) => {
                 self.covered.insert("unknown");
@@ -398,10 +398,10 @@ impl Model {
     async fn prepare(&mut self, bucket: BucketId, request: BucketRequest) {
         loop {
             let executor = Arc::clone(&self.nodes[self.leader].executor);
-            let mut answer = executor.execute(bucket, request.clone(), None).boxed_local();
+            let mut response = executor.execute(bucket, request.clone(), None).boxed_local();
             let head = |model: &Model| model.committed.1.meta(bucket).unwrap().unwrap().head;
             let before = head(self);
-            while answer.as_mut().now_or_never().is_none() {
+            while response.as_mut().now_or_never().is_none() {
                 self.work().await;
             }
             self.settle().await;

@@ -27,9 +27,9 @@ fn name() -> BucketName {
 /// Queues the creation of the bucket, and schedules nothing.
 fn queue_creation(queue: &BucketQueue) -> Receiver<CallResult> {
     let policy = PolicyPatch { secret_key: Some("s".to_owned()), ..PolicyPatch::default() };
-    let (queued, answer) = QueuedRequest::of(BucketRequest::CreateBucket(name(), policy.into()));
+    let (queued, response) = QueuedRequest::of(BucketRequest::CreateBucket(name(), policy.into()));
     queue.enqueue(queued).unwrap();
-    answer
+    response
 }
 
 fn call(script: &str) -> (QueuedRequest, Receiver<CallResult>) {
@@ -76,10 +76,10 @@ async fn a_turn_of_the_directory_sees_a_deletion_that_was_applied_during_it() {
     let (node, executor, _dir) = start().await;
     let mut turn = ManualTurn::new(executor, DIRECTORY);
     for _ in 0..2 {
-        let answer = queue_creation(&turn.queue);
+        let response = queue_creation(&turn.queue);
         turn.run_next();
         turn.proposals.send();
-        timeout(SOON, answer).await.unwrap().unwrap().unwrap();
+        timeout(SOON, response).await.unwrap().unwrap().unwrap();
         let delete = BucketRequest::Operation(Operation::DeleteBucket, Credential::new("s"), None);
         node.group().execute(&name(), delete, None).await.unwrap();
     }
@@ -113,13 +113,13 @@ async fn a_request_stops_at_a_miss_only_until_it_has_been_prefetched() {
     executor.state.make_cold().unwrap();
     let mut turn = ManualTurn::new(executor, node.group().bucket_id(&name()).await.unwrap());
     for (number, may_prefetch) in [(3, false), (6, true)] {
-        let (queued, answer) = QueuedRequest::of(write(number));
+        let (queued, response) = QueuedRequest::of(write(number));
         turn.queue.enqueue(QueuedRequest { may_prefetch, ..queued }).unwrap();
         turn.run_next();
         turn.proposals.send();
         // Nothing runs the second request again, because this turn keeps the queue.
         let time = if may_prefetch { Duration::from_millis(200) } else { SOON };
-        assert_eq!(timeout(time, answer).await.is_err(), may_prefetch);
+        assert_eq!(timeout(time, response).await.is_err(), may_prefetch);
     }
 }
 
@@ -128,10 +128,10 @@ async fn a_queue_that_asks_for_a_turn_gets_it_after_its_pause() {
     let (_node, executor, _dir) = start().await;
     for pause in [false, true] {
         let queue = Arc::new(BucketQueue::new(DIRECTORY));
-        let (answer, begun) = (queue_creation(&queue), Instant::now());
+        let (response, begun) = (queue_creation(&queue), Instant::now());
         executor.take_next_step(queue, &NextStep { schedule: true, pause, remove: false });
         assert_eq!(
-            timeout(SOON, answer).await.unwrap().unwrap().is_ok(),
+            timeout(SOON, response).await.unwrap().unwrap().is_ok(),
             !pause,
             "the name is taken by then"
         );
@@ -163,13 +163,13 @@ async fn a_run_that_never_ends_holds_back_the_writes_of_its_own_bucket_only_and_
     for has_written in [true, false] {
         let (neighbour, outcome) =
             (Arc::new(BucketQueue::new(BucketId(99))), has_written.then(|| hold(&proposals)));
-        let answer = queue_creation(&neighbour);
+        let response = queue_creation(&neighbour);
         assert!(!proposals.has_earlier_turns());
         proposals.end_later(neighbour);
         assert!(proposals.has_earlier_turns());
         proposals.begin_run(NEVER);
         assert!(
-            timeout(SOON, answer).await.unwrap().is_ok(),
+            timeout(SOON, response).await.unwrap().is_ok(),
             "the neighbour has had its next turn"
         );
         if let Some(outcome) = outcome {
@@ -215,7 +215,7 @@ async fn a_request_of_the_other_lane_is_passed_on_or_rejected_but_never_left_beh
     ] {
         let (executor, _) =
             model::without_threads(&real, Arc::clone(&real.state), real.ready.clone());
-        let (queue, (queued, mut answer)) =
+        let (queue, (queued, mut response)) =
             (Arc::new(BucketQueue::new(BucketId(99))), call(script));
         executor.slow_scripts.note(queue.bucket, "long", NEVER);
         while is_full && executor.pool.hand_over(Arc::new(BucketQueue::new(BucketId(1)))).is_ok() {}
@@ -226,7 +226,7 @@ async fn a_request_of_the_other_lane_is_passed_on_or_rejected_but_never_left_beh
             Turn { executor: &executor, queue: &queue, vm: &mut None, lane, proposals }.run(),
             ended
         );
-        let error = answer.try_recv().ok().map(|answer| answer.unwrap_err().error);
+        let error = response.try_recv().ok().map(|result| result.unwrap_err().error);
         assert_eq!(
             error.map(|error| matches!(error, Error::Overloaded(_))),
             is_rejected.then_some(true)

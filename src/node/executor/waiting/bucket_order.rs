@@ -64,7 +64,7 @@ impl<T: Waiter> BucketOrder<T> {
             Class::Single => self.singles.push(waiter, arrived),
             Class::Line(batch) => {
                 self.lines += 1;
-                match self.batches.iter_mut().rfind(|(own, _)| *own == batch) {
+                match self.batches.iter_mut().rfind(|(candidate, _)| *candidate == batch) {
                     Some((_, lines)) => lines.push_back(waiter),
                     None => self.batches.push_back((batch, VecDeque::from([waiter]))),
                 }

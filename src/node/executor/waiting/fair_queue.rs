@@ -60,7 +60,7 @@ impl<K: Copy + Eq + Hash, T: Waiter> Queues<K, T> {
         self.len += queue.len();
         if queue.len() == 0 && !self.running.contains(&key) {
             self.waiting.remove(&key);
-            self.turns.retain(|own| *own != key);
+            self.turns.retain(|candidate| *candidate != key);
         }
         result
     }
@@ -108,7 +108,7 @@ impl<K: Copy + Eq + Hash, T: Waiter> FairQueue<K, T> {
         &self,
         may_run: impl Fn(&Queues<K, T>, K) -> bool,
     ) -> Option<(K, T)> {
-        self.wait(may_run, |queues| park(queues, |own| &mut own.idle, false))
+        self.wait(may_run, |queues| park(queues, |queues| &mut queues.idle, false))
     }
 
     /// The same for a pool that starts threads as it needs them. It also returns `None` if this one is not needed.
@@ -116,7 +116,7 @@ impl<K: Copy + Eq + Hash, T: Waiter> FairQueue<K, T> {
         &self,
         may_run: impl Fn(&Queues<K, T>, K) -> bool,
     ) -> Option<(K, T)> {
-        self.wait(may_run, |queues| park(queues, |own| &mut own.idle, true))
+        self.wait(may_run, |queues| park(queues, |queues| &mut queues.idle, true))
     }
 
     pub(in crate::executor) fn has_idle_thread(&self) -> bool {
@@ -174,7 +174,7 @@ impl<K: Copy + Eq + Hash, T: Waiter> FairQueue<K, T> {
     /// Ends a piece of work. If its caller has left, `wasted` is the time at which it was queued.
     pub(in crate::executor) fn done(&self, key: K, wasted: Option<Instant>) {
         let mut queues = self.queues.lock();
-        if let Some(position) = queues.running.iter().position(|own| *own == key) {
+        if let Some(position) = queues.running.iter().position(|candidate| *candidate == key) {
             queues.running.swap_remove(position);
         }
         queues.change(key, |queue| wasted.map(|since| queue.note_wasted(since, Instant::now())));

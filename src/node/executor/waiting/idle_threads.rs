@@ -17,9 +17,10 @@ pub(in crate::executor) fn park<T>(
     list: fn(&mut T) -> &mut Vec<Thread>,
     may_end: bool,
 ) -> bool {
-    let (own, idle) = (thread::current(), list(pool));
-    let (id, since) = (own.id(), (may_end && idle.len() >= KEPT_THREADS).then(Instant::now));
-    idle.push(own);
+    let (this_thread, idle) = (thread::current(), list(pool));
+    let (id, since) =
+        (this_thread.id(), (may_end && idle.len() >= KEPT_THREADS).then(Instant::now));
+    idle.push(this_thread);
     MutexGuard::unlocked(pool, || {
         since.map_or_else(thread::park, |_| thread::park_timeout(IDLE_TIME))
     });

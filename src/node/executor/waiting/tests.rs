@@ -223,8 +223,9 @@ fn no_disturbance_fails_or_starves_a_patient_caller() {
 fn callers_whose_timeout_just_suffices_recover_from_any_disturbance_that_ends() {
     let tight = Callers { timeout: 1000, ..patient(32, 25) };
     let overload = Callers { period: (0, 7000), ..stream(8, 25, 1000) };
-    let ending =
-        disturbances().into_iter().filter(|(own, _)| own.iter().all(|own| own.period.1 < END));
+    let ending = disturbances().into_iter().filter(|(disturbances, _)| {
+        disturbances.iter().all(|disturbance| disturbance.period.1 < END)
+    });
     for (disturbance, pause) in ending.chain([(vec![overload], NO_PAUSE)]) {
         let run = simulate(&[&[tight][..], &disturbance].concat(), pause);
         assert!(

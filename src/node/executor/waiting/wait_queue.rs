@@ -185,23 +185,24 @@ impl<T: Waiter> WaitQueue<T> {
 
     fn note_departure(&mut self, arrived: Instant, now: Instant) -> &mut Departures {
         let waited = now - arrived;
-        let departures = self.departures.filter(|own| own.is_recent(now)).unwrap_or(Departures {
-            patience: waited,
-            noticed: now,
-            set_aside_before: arrived,
-            since: now,
-            count: 0,
-            last: now,
-        });
-        let own = self.departures.insert(Departures { last: now, ..departures });
-        if waited >= own.patience || now - own.noticed > EVIDENCE_TIME {
-            (own.patience, own.noticed) = (waited, now);
+        let departures =
+            self.departures.filter(|departures| departures.is_recent(now)).unwrap_or(Departures {
+                patience: waited,
+                noticed: now,
+                set_aside_before: arrived,
+                since: now,
+                count: 0,
+                last: now,
+            });
+        let departures = self.departures.insert(Departures { last: now, ..departures });
+        if waited >= departures.patience || now - departures.noticed > EVIDENCE_TIME {
+            (departures.patience, departures.noticed) = (waited, now);
         }
         // A caller who leaves much earlier than others says nothing about the wait of the rest.
-        if arrived >= own.set_aside_before && waited >= own.patience * 3 / 4 {
-            own.set_aside_before = now + NEWEST_FIRST_MAX.min(now - own.since);
+        if arrived >= departures.set_aside_before && waited >= departures.patience * 3 / 4 {
+            departures.set_aside_before = now + NEWEST_FIRST_MAX.min(now - departures.since);
         }
-        own
+        departures
     }
 
     /// Notes that the queue was empty or has a caller who stays, so the departures until now prove no overload.
@@ -214,7 +215,7 @@ impl<T: Waiter> WaitQueue<T> {
 
     /// Returns true if a caller has left lately.
     pub(in crate::executor) fn has_departures(&self, now: impl Fn() -> Instant) -> bool {
-        self.departures.is_some_and(|own| own.is_recent(now()))
+        self.departures.is_some_and(|departures| departures.is_recent(now()))
     }
 
     /// Rejects the calls that have not begun and are late, and returns true if there was one.

@@ -6,7 +6,7 @@
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
-use kvdb_backup::{Keeper, PartStream, Source, Unfinished};
+use kvdb_backup::{Custodian, PartStream, Source, Unfinished};
 use kvdb_core::error::Result;
 use kvdb_replica::storage::write_durably;
 
@@ -89,12 +89,12 @@ impl Source for Backup {
         self.node.services().backups.copy_log(from).await
     }
 
-    fn keeper(&self) -> Option<&dyn Keeper> {
+    fn custodian(&self) -> Option<&dyn Custodian> {
         Some(self)
     }
 }
 
-impl Keeper for Backup {
+impl Custodian for Backup {
     fn hold_log(&self, after: u64) {
         let at = self.now();
         self.record(|record| record.log_index = Noted { value: Some(after), at });

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use kvdb_backup::{
-    Added, Keeper, Keys, Origin, Retention, Source, Store, Verifier, Writer, prune, verify_sample,
+    Added, Custodian, Keys, Origin, Retention, Source, Store, Verifier, Writer, prune,
+    verify_sample,
 };
 use kvdb_core::api::BackupStatus;
 use kvdb_core::api::health::WarningKind;
@@ -117,8 +118,8 @@ impl Backup {
     fn is_responsible(&self) -> bool {
         let node = &self.node;
         let has_option = |id| {
-            let answer = node.last_response_of(id).filter(LastResponse::is_recent)?;
-            Some(answer.about.backup.is_some_and(|record| record.place == self.place))
+            let response = node.last_response_of(id).filter(LastResponse::is_recent)?;
+            Some(response.about.backup.is_some_and(|record| record.place == self.place))
         };
         match node.group().leader() {
             Leader::Other(leader) if has_option(leader.id) == Some(false) => {

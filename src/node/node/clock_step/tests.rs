@@ -197,7 +197,7 @@ fn the_outcome_is_wrong_only_for_an_event_that_looks_like_another() {
     };
     assert!(DECIDED.iter().copied().all(is_right));
     for (event, name) in TWINS {
-        let twin = DECIDED.iter().find(|own| own.0 == *name).unwrap();
+        let twin = DECIDED.iter().find(|decided| decided.0 == *name).unwrap();
         assert!(!is_right(*event), "{}", event.0);
         assert_eq!(seen(*event), seen(*twin), "{}", event.0);
     }

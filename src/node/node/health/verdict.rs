@@ -228,8 +228,10 @@ impl Facts {
     /// Fails with the reasons unless writes would continue without a member.
     pub(super) fn check_stop(&self, id: NodeId) -> Result<(), String> {
         self.writes.clone().map_err(|why| why.to_string())?;
-        if let Some(Member { id, .. }) =
-            self.members.iter().find(|own| own.id == id && own.has_expired(self.now_seconds))
+        if let Some(Member { id, .. }) = self
+            .members
+            .iter()
+            .find(|member| member.id == id && member.has_expired(self.now_seconds))
         {
             return Err(format!("node {id} {EXPIRED}"));
         }
@@ -237,8 +239,8 @@ impl Facts {
         if let Some(why) = self
             .members
             .iter()
-            .find(|own| own.id == id && !own.is_silent)
-            .and_then(|own| own.about.condition.quarantine.as_ref())
+            .find(|member| member.id == id && !member.is_silent)
+            .and_then(|member| member.about.condition.quarantine.as_ref())
         {
             return Err(format!("it is quarantined: {why}"));
         }
@@ -335,9 +337,11 @@ impl Facts {
 
     /// Describes two members whose digests differ at the last index for which both have one, unless a scrub has found the cause.
     fn difference(&self) -> Option<String> {
-        let is_known =
-            |own: &Member| matches!(own.about.data, Some(DataState::Damaged | DataState::Renewing));
-        let members = || self.members.iter().filter(|own| !own.is_silent && !is_known(own));
+        let is_known = |member: &Member| {
+            matches!(member.about.data, Some(DataState::Damaged | DataState::Renewing))
+        };
+        let members =
+            || self.members.iter().filter(|member| !member.is_silent && !is_known(member));
         members().flat_map(|one| members().map(move |other| (one, other))).find_map(|(one, other)| {
             let (index, digest) = one.about.digests.iter().rfind(|(index, _)| other.about.digests.contains_key(index))?;
             (other.about.digests.get(index) != Some(digest)).then(|| {

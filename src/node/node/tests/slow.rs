@@ -14,8 +14,8 @@ const LONG: &str = "for i = 1, 300000 do end local _, n = kvdb.incr('n', 1) kvdb
 const QUICK: &str = "local _, n = kvdb.incr('n', 1) kvdb.say(n)";
 
 async fn run(node: &Node, bucket: &BucketName, request: BucketRequest) -> u64 {
-    let answer = node.group().execute(bucket, request, None).await.unwrap();
-    String::from_utf8_lossy(&answer.body).trim().parse().unwrap()
+    let response = node.group().execute(bucket, request, None).await.unwrap();
+    String::from_utf8_lossy(&response.body).trim().parse().unwrap()
 }
 
 fn call(name: &str) -> BucketRequest {

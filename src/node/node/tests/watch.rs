@@ -131,7 +131,7 @@ async fn keep_writing(nodes: Vec<Node>, writer: u64) -> Vec<(u64, String)> {
             let key = format!("{writer}:{number}");
             let written = node.group().execute(&name(), set(&key, "v"), None).await;
             match written.map_err(|failure| failure.error) {
-                Ok(answer) => acknowledged.push((answer.revision, format!("{key}=v"))),
+                Ok(response) => acknowledged.push((response.revision, format!("{key}=v"))),
                 Err(Error::Unknown(_)) => {}
                 Err(Error::NotLeader { .. } | Error::NoLeader(_)) => continue,
                 Err(error) => panic!("{error}"),
@@ -173,7 +173,7 @@ async fn every_node_tells_the_same_while_writers_race_and_leadership_moves() {
         told.push(commits(watch, (last - created) as usize).await);
     }
     assert_eq!((told[0].first().unwrap().0, told[0].last().unwrap().0), (created + 1, last));
-    assert!(told.iter().all(|own| *own == told[0]), "the same on every node");
+    assert!(told.iter().all(|events| *events == told[0]), "the same on every node");
     assert!(acknowledged.len() > 100);
     for write in acknowledged {
         assert_eq!(told[0].iter().filter(|told| **told == write).count(), 1, "{write:?}");

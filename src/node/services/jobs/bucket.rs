@@ -152,7 +152,7 @@ impl Bucket {
             };
             let endpoint = if is_script_lane(lane) { None } else { Endpoint::read(txn, lane)? };
             let (per_minute, time) =
-                (endpoint.as_ref().and_then(|own| own.per_minute), Instant::now());
+                (endpoint.as_ref().and_then(|endpoint| endpoint.per_minute), Instant::now());
             let room = self.room(lane, endpoint.as_ref());
             let limit = room.min(share).min(self.pace.allows(lane, per_minute, time));
             let started = self.start_lane(view, txn, lane, limit)?;
@@ -189,11 +189,11 @@ impl Bucket {
         if is_script_lane(lane) {
             return if open(true) == 0 { BATCH_MAX } else { 0 };
         }
-        let own = self.open.get(lane).map_or(0, BTreeMap::len);
+        let of_lane = self.open.get(lane).map_or(0, BTreeMap::len);
         // The first request is always allowed, so that hanging endpoints block no other.
         let of_bucket =
-            (BUCKET_SENDS_MAX as usize).saturating_sub(open(false)).max(usize::from(own == 0));
-        endpoint.map_or(1, Endpoint::concurrency).saturating_sub(own).min(of_bucket)
+            (BUCKET_SENDS_MAX as usize).saturating_sub(open(false)).max(usize::from(of_lane == 0));
+        endpoint.map_or(1, Endpoint::concurrency).saturating_sub(of_lane).min(of_bucket)
     }
 
     /// Starts up to `limit` jobs, and moves the lane's place past them.
@@ -237,7 +237,7 @@ impl Bucket {
                     let sent = send::start(self.service.clone(), self.id, due.id(), job, permit);
                     // One tenant's 429 says nothing about the URLs of the others.
                     let is_shared =
-                        Endpoint::read(txn, lane)?.is_some_and(|own| own.takes_any_url());
+                        Endpoint::read(txn, lane)?.is_some_and(|endpoint| endpoint.takes_any_url());
                     let lane = lane.to_owned();
                     self.running.push(Box::pin(async move {
                         let send::Sent { is_settled, pause } = sent.await.unwrap_or_default();

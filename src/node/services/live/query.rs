@@ -198,20 +198,20 @@ impl Follower {
     }
 
     fn update_of(&self, run: ViewRun) -> std::result::Result<Arc<Update>, Close> {
-        let answer = run.result.map_err(|failure| self.close_by(failure))?;
+        let response = run.result.map_err(|failure| self.close_by(failure))?;
         // A resync can replace the state by an older one.
-        let is_older = self.last.is_some_and(|(revision, _)| answer.revision < revision);
+        let is_older = self.last.is_some_and(|(revision, _)| response.revision < revision);
         if is_older || !self.queries.group.serves_streams() {
             return Err(Close::End(Ending::Unavailable));
         }
-        let ending = |answer| Close::End(Ending::Response(Arc::new(Ok(answer))));
-        if answer.status >= 300 {
-            return Err(ending(answer));
+        let ending = |response| Close::End(Ending::Response(Arc::new(Ok(response))));
+        if response.status >= 300 {
+            return Err(ending(response));
         }
         if !run.inputs.is_live || run.watched.is_some() {
             return Err(Close::End(Ending::Changed));
         }
-        let update = Update::new(&answer, self.live.bucket, &self.queries.unsent);
+        let update = Update::new(&response, self.live.bucket, &self.queries.unsent);
         update.map_err(|error| self.close_by(error.into()))?.map_err(ending)
     }
 

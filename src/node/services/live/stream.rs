@@ -94,8 +94,8 @@ impl LiveStream {
                 }
                 Err(Close::End(ending)) => return Err(ending),
                 Err(Close::Split) => {
-                    let own = Query::start(&self.queries, self.live.own(), None);
-                    self.seat = Seat::take(&own, self.digest).ok_or(Ending::Unavailable)?;
+                    let own_query = Query::start(&self.queries, self.live.own(), None);
+                    self.seat = Seat::take(&own_query, self.digest).ok_or(Ending::Unavailable)?;
                 }
             }
         }

@@ -84,23 +84,23 @@ impl AsRef<[u8]> for Counted {
 impl Update {
     /// Returns the response that replaces one whose body cannot be sent as text.
     pub(super) fn new(
-        answer: &Response,
+        response: &Response,
         bucket: BucketId,
         unsent: &Unsent,
     ) -> Result<std::result::Result<Arc<Self>, Response>> {
-        let body = if matches!(answer.status, 204 | 205) { &[][..] } else { &answer.body };
+        let body = if matches!(response.status, 204 | 205) { &[][..] } else { &response.body };
         let Ok(body) = std::str::from_utf8(body) else {
             let text = "the response of a live query must be UTF-8 text\n";
             return Ok(Err(Response {
                 status: 406,
-                revision: answer.revision,
+                revision: response.revision,
                 ..Response::text(text)
             }));
         };
         let count = || unsent.count(bucket, body.len());
         Ok(Ok(Arc::new(Update {
             permit: (body.len() > SMALL_BYTES_MAX).then(count).transpose()?,
-            revision: answer.revision,
+            revision: response.revision,
             body: body.to_owned(),
             digest: Sha256::digest(body).into(),
             event: OnceLock::new(),

@@ -119,8 +119,9 @@ fn links(log: &impl Log, bucket: BucketId, from: u64, to: u64) -> Result<(Vec<Li
         }
         next = range.to;
         let commands = range.commands.into_iter();
-        let own = commands.filter(|l| l.command.bucket == bucket && l.command.id.term == l.term);
-        links.extend(own.map(|logged| {
+        let of_bucket =
+            commands.filter(|l| l.command.bucket == bucket && l.command.id.term == l.term);
+        links.extend(of_bucket.map(|logged| {
             let (id, prev) = (logged.command.id, logged.command.prev);
             Link { index: logged.index, id, prev }
         }));
@@ -159,10 +160,11 @@ mod tests {
         index: u64,
         bucket: BucketId,
         prev: CommandId,
-        own: CommandId,
+        command_id: CommandId,
     ) -> Option<LoggedCommand> {
         let effect = Effect::Write(Vec::new());
-        let command = Command { bucket, prev, id: own, now: 0, seed: 0, replaced: None, effect };
+        let command =
+            Command { bucket, prev, id: command_id, now: 0, seed: 0, replaced: None, effect };
         Some(LoggedCommand { term: 3, index, command })
     }
 
@@ -173,17 +175,17 @@ mod tests {
         let mut place = Position { bucket, head: id(1_000_005), revision: 5, next: 6 };
         let (mut entries, mut applied) = (Vec::new(), Vec::new());
         for index in 0..len {
-            let own = id(1_000_000 + index);
+            let command_id = id(1_000_000 + index);
             let logged = match (index, index * 7 % 11) {
-                (5, _) => entry(index, DIRECTORY, id(1), own),
+                (5, _) => entry(index, DIRECTORY, id(1), command_id),
                 (..5, _) | (_, 0) => None,
-                (_, 1..4) => entry(index, BucketId(4), place.head, own),
+                (_, 1..4) => entry(index, BucketId(4), place.head, command_id),
                 // Built on a command that was never applied, or that is no longer the head.
-                (_, 4) => entry(index, bucket, id(999), own),
-                (_, 5) => entry(index, bucket, id(1_000_005), own),
+                (_, 4) => entry(index, bucket, id(999), command_id),
+                (_, 5) => entry(index, bucket, id(1_000_005), command_id),
                 // A command whose term differs from its entry's is never applied.
                 (_, 6) => entry(index, bucket, place.head, CommandId { term: 2, seq: index }),
-                _ => entry(index, bucket, place.head, own),
+                _ => entry(index, bucket, place.head, command_id),
             };
             if logged.as_ref().is_some_and(|logged| place.pass(logged)) {
                 applied.push(index);

@@ -28,17 +28,18 @@ fn renewed_bounds_hold_no_deleted_value_and_keep_all_counts() {
             let record = format!(r#"{{"email":"{customer:02}@example"}}"#);
             db.set(&format!("o:{customer}:{number}"), &record).unwrap();
         };
-        let mut orders = Vec::from_iter((0..40).flat_map(|own| (0..4).map(move |n| (own, n))));
+        let mut orders =
+            Vec::from_iter((0..40).flat_map(|customer| (0..4).map(move |n| (customer, n))));
         random.shuffle(&mut orders);
         orders.iter().for_each(|(customer, number)| order(&mut db, *customer, *number));
         let erased = BTreeSet::from_iter((0..40).filter(|_| random.bool()));
-        for (customer, number) in orders.iter().filter(|(own, _)| erased.contains(own)) {
+        for (customer, number) in orders.iter().filter(|(customer, _)| erased.contains(customer)) {
             db.run(|txn| txn.delete(&key(&format!("o:{customer}:{number}")))).unwrap();
         }
         assert!(!customers_in_tree(&mut db).is_disjoint(&erased), "seed {seed}");
 
         // The writes in between split nodes, which moves the bounds that are still to be renewed.
-        let kept = Vec::from_iter((0..40).filter(|own| !erased.contains(own)));
+        let kept = Vec::from_iter((0..40).filter(|customer| !erased.contains(customer)));
         for (bound, number) in db.run(erasure::stale_bounds).unwrap().into_iter().zip(4..) {
             order(&mut db, *random.choice(&kept).unwrap(), number);
             db.run(|txn| erasure::renew_bounds(txn, &[bound])).unwrap();

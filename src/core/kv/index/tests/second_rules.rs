@@ -146,9 +146,10 @@ fn a_definition_that_sees_nothing_gets_a_warning() {
         ("r each(l.a)", Some("--rules 2")),
         ("r* Email", Some("covers nothing")),
     ] {
-        let answer =
+        let response =
             db.run(|txn| Change::Create(named("i"), defined(definition)).run(txn)).unwrap();
-        let warnings = serde_json::from_slice::<IndexInfo>(&answer.body).unwrap().warnings.concat();
+        let warnings =
+            serde_json::from_slice::<IndexInfo>(&response.body).unwrap().warnings.concat();
         assert!(
             expected.map_or(warnings.is_empty(), |text| warnings.contains(text)),
             "{definition}: {warnings}"

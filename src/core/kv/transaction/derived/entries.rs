@@ -27,12 +27,12 @@ impl Transaction {
                 .collect()
         };
         leaves.read(self.overlay.head(), (start, end), scan, |names| {
-            let own = RowBounds::new(Table::Entry, start, Some(end)).select(
+            let own_writes = RowBounds::new(Table::Entry, start, Some(end)).select(
                 &self.writes,
                 false,
                 Clone::clone,
             );
-            own.flatten().fold(names.len() as u64, |count, (name, value)| {
+            own_writes.flatten().fold(names.len() as u64, |count, (name, value)| {
                 count + u64::from(value.is_some()) - u64::from(names.binary_search(&name).is_ok())
             })
         })

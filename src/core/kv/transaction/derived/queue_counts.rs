@@ -262,7 +262,9 @@ impl Transaction {
         let values = self.present(Table::Index, &row(kind, queue, start).name, end.as_deref());
         values
             .map(|pair| {
-                pair.and_then(|(_, own)| if own.is_empty() { Ok(1) } else { number_in(Some(own)) })
+                pair.and_then(
+                    |(_, value)| if value.is_empty() { Ok(1) } else { number_in(Some(value)) },
+                )
             })
             .sum()
     }

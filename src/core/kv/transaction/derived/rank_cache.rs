@@ -65,8 +65,8 @@ impl Known {
         scan: impl FnOnce(&[u8]) -> Result<Vec<Bytes>>,
     ) -> Result<()> {
         let start = Bytes::copy_from_slice(start);
-        let more = scan(self.ranges.get(&start).map_or(&start, |own| &own.end))?;
-        let mut names = self.remove(&start).map(|own| own.names).unwrap_or_default();
+        let more = scan(self.ranges.get(&start).map_or(&start, |cached| &cached.end))?;
+        let mut names = self.remove(&start).map(|cached| cached.names).unwrap_or_default();
         names.extend(more);
         while let Some((other, range)) =
             self.ranges.range::<[u8], _>((Unbounded, Excluded(end))).next_back()

@@ -48,7 +48,7 @@ pub(in crate::script::functions) fn set(
                 let wanted = string_or_none(value).unwrap_or_default();
                 let found = ["Lax", "Strict", "None"]
                     .into_iter()
-                    .find(|own| own.eq_ignore_ascii_case(&wanted));
+                    .find(|candidate| candidate.eq_ignore_ascii_case(&wanted));
                 same_site = found.ok_or("\"lax\", \"strict\" or \"none\"")?;
             }
         }
@@ -71,7 +71,7 @@ pub(in crate::script::functions) fn set(
     cookie += &format!("; Path=/; Secure; SameSite={same_site}");
     cookie.extend(http_only.then_some("; HttpOnly"));
     cookie.extend(ttl.map(|seconds| format!("; Max-Age={seconds}")));
-    host.session()?.answer.set_cookie(cookie).map_err(|error| host.budget.fail(error))
+    host.session()?.response.set_cookie(cookie).map_err(|error| host.budget.fail(error))
 }
 
 /// Makes `kvdb.req.cookies`.

@@ -91,7 +91,7 @@ fn result_of(host: &Host, lua: &Lua, input: PasswordInput) -> mlua::Result<Optio
         let max = format!("{HASHES_MAX} hashes");
         return Err(host.budget.fail(Error::ScriptLimit { limit: "`kvdb.password`", max }));
     }
-    session.answer.hand_off(Handoff::Suspend(Suspension::Password(input)));
+    session.response.hand_off(Handoff::Suspend(Suspension::Password(input)));
     Err(host.budget.stop())
 }
 

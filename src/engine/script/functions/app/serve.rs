@@ -44,7 +44,7 @@ pub(in crate::script::functions) fn register(
     let mark = array_mt.clone();
     let respond = move |host: &Host, lua: &Lua, (code, value): (Value, Value)| {
         set_json(host, lua, &mark, status(lua, &code)?, &value)?;
-        host.session()?.answer.exit();
+        host.session()?.response.exit();
         host.exit(lua)
     };
     kvdb.raw_set("respond", function(lua, host, respond)?)?;
@@ -70,7 +70,7 @@ fn set_json(
     if text.as_ref().is_some_and(|text| text.len() > max) {
         return Err(host.budget.fail(output_error(max)));
     }
-    host.session()?.answer.set_json(status, text).map_err(|error| host.budget.fail(error))
+    host.session()?.response.set_json(status, text).map_err(|error| host.budget.fail(error))
 }
 
 fn serve(host: &Host, lua: &Lua, array_mt: &Table, routes: &Value) -> mlua::Result<()> {
@@ -120,7 +120,7 @@ fn serve(host: &Host, lua: &Lua, array_mt: &Table, routes: &Value) -> mlua::Resu
     match value {
         Value::Nil => Ok(()),
         value @ Value::Table(_) => {
-            let status = host.session()?.answer.status();
+            let status = host.session()?.response.status();
             set_json(host, lua, array_mt, status, &value)
         }
         other => Err(raise(
@@ -172,12 +172,13 @@ fn choose<'r>(
 ) -> mlua::Result<Option<(Route<'r>, &'r (LuaString, Function))>> {
     let has_head = || candidates.clone().any(|(route, _)| route.method == b"HEAD");
     let method = if request.method == "HEAD" && !has_head() { "GET" } else { &request.method };
-    let own = candidates.clone().filter(|(route, _)| route.method == method.as_bytes());
-    let Some((best, chosen @ (text, _))) = own.clone().min_by(|(a, _), (b, _)| a.precedence(*b))
+    let of_method = candidates.clone().filter(|(route, _)| route.method == method.as_bytes());
+    let Some((best, chosen @ (text, _))) =
+        of_method.clone().min_by(|(a, _), (b, _)| a.precedence(*b))
     else {
         return Ok(None);
     };
-    if own.filter(|(route, _)| route.precedence(best) == Ordering::Equal).count() > 1 {
+    if of_method.filter(|(route, _)| route.precedence(best) == Ordering::Equal).count() > 1 {
         let text = text.to_string_lossy();
         return Err(raise(
             lua,
@@ -193,8 +194,8 @@ fn redirect(host: &Host, request: &HttpRequest, path: &str) -> mlua::Result<()> 
     // Behind a proxy, the node may not know the scheme.
     let root = app.base.rfind("/~").and_then(|at| app.base.get(at..)).unwrap_or_default();
     let separator = if app.query.is_empty() { "" } else { "?" };
-    let answer = &mut host.session()?.answer;
-    answer.redirect_without_commit(format!("{root}{path}{separator}{}", app.query));
+    let response = &mut host.session()?.response;
+    response.redirect_without_commit(format!("{root}{path}{separator}{}", app.query));
     Err(host.budget.stop())
 }
 
@@ -208,13 +209,13 @@ fn reject(host: &Host, others: &[Route<'_>]) -> mlua::Result<()> {
     let allow = methods.into_iter().collect::<Vec<_>>().join(", ");
     let (status, error) =
         if allow.is_empty() { (404, "not found") } else { (405, "method not allowed") };
-    let answer = &mut host.session()?.answer;
-    answer.body.clear();
-    answer
+    let response = &mut host.session()?.response;
+    response.body.clear();
+    response
         .set_header("allow", Some(allow).filter(|allow| !allow.is_empty()))
-        .and_then(|()| answer.set_json(status, Some(format!("{{\"error\":\"{error}\"}}").into())))
+        .and_then(|()| response.set_json(status, Some(format!("{{\"error\":\"{error}\"}}").into())))
         .map_err(|error| host.budget.fail(error))?;
-    answer.exit();
+    response.exit();
     Err(host.budget.stop())
 }
 
@@ -249,6 +250,6 @@ fn watch(host: &Host, lua: &Lua, prefix: Value) -> mlua::Result<()> {
             return Err(raise(lua, OPEN_PREFIX));
         }
     }
-    session.answer.hand_off(Handoff::Watch(prefix));
+    session.response.hand_off(Handoff::Watch(prefix));
     Err(host.budget.stop())
 }

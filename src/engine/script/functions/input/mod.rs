@@ -86,7 +86,7 @@ impl Sources {
     fn of_request(host: &Host, lua: &Lua, array_mt: &Table) -> mlua::Result<Self> {
         let (request, is_line) = host
             .session()
-            .map(|own| (Arc::clone(&own.request), matches!(own.kind, CallKind::BatchLine)))?;
+            .map(|call| (Arc::clone(&call.request), matches!(call.kind, CallKind::BatchLine)))?;
         if let Some(why) = request.app.as_ref().and_then(|app| app.form_error.as_ref()) {
             return Err(host.budget.fail(Error::invalid(why)));
         }
@@ -150,8 +150,8 @@ impl Sources {
                     .split(|byte| *byte == b'&')
                     .filter_map(|pair| pair.split(|byte| *byte == b'=').next());
                 let in_form = names
-                    .filter(|own| {
-                        let spaced: Vec<_> = own
+                    .filter(|candidate| {
+                        let spaced: Vec<_> = candidate
                             .iter()
                             .map(|byte| if *byte == b'+' { b' ' } else { *byte })
                             .collect();
@@ -186,9 +186,10 @@ impl Sources {
             return Ok(None);
         }
         let session = host.session()?;
-        let has_brackets =
-            |own: &str| own.strip_prefix(name).is_some_and(|rest| rest.starts_with('['));
-        if session.vars.keys().take(PARAMETERS_MAX).any(|own| has_brackets(own)) {
+        let has_brackets = |parameter: &str| {
+            parameter.strip_prefix(name).is_some_and(|rest| rest.starts_with('['))
+        };
+        if session.vars.keys().take(PARAMETERS_MAX).any(|parameter| has_brackets(parameter)) {
             return Ok(Some(format!(
                 "is not read from `{name}[…]`: repeat `{name}` itself, or send JSON"
             )));
@@ -197,7 +198,7 @@ impl Sources {
             session
                 .modules
                 .sources()
-                .any(|own| ["req.body", "req.json"].iter().any(|read| own.1.contains(read)))
+                .any(|script| ["req.body", "req.json"].iter().any(|read| script.1.contains(read)))
         };
         let is_named = |pair: &[u8]| {
             pair.strip_prefix(name.as_bytes()).is_some_and(|rest| rest.starts_with(b"="))
@@ -310,8 +311,8 @@ fn out_of_step(lists: &[(String, Vec<bool>)]) -> Option<String> {
         )
     };
     lists.iter().filter(|(_, blanks)| blanks.contains(&true)).find_map(|(name, blanks)| {
-        let own = rows(blanks);
-        let is_shifted = |other: &[bool]| other.len() == blanks.len() && rows(other).iter().zip(&own).any(|(a, b)| a != b);
+        let these_rows = rows(blanks);
+        let is_shifted = |other: &[bool]| other.len() == blanks.len() && rows(other).iter().zip(&these_rows).any(|(a, b)| a != b);
         let (other, _) = lists.iter().find(|(_, other)| is_shifted(other))?;
         Some(format!("`{name}` has a blank item, which puts it out of step with `{other}`: fill it in, or send the rows as JSON"))
     })
@@ -334,7 +335,7 @@ fn reject(host: &Host, message: String) -> mlua::Error {
                 format!("{REJECTED_INPUT}{}", names.as_deref().unwrap_or("it is no JSON object"));
             session.secrets.values.mask_text(&mut line);
             session.log.push_advice(&line);
-            session.answer.abort(400, (message + "\n").into());
+            session.response.abort(400, (message + "\n").into());
         }
         Err(error) => return error,
     }
@@ -351,7 +352,8 @@ fn declaration(stack: &mut Stack<'_>, table: Slot) -> Option<Slot> {
 fn read_absent(_: &Host, lua: &Lua, (result, name): (Table, Value)) -> mlua::Result<()> {
     let Some(text) = name.as_string().map(LuaString::to_string_lossy) else { return Ok(()) };
     let (is_declared, ()) = with_stack(lua, result, |stack| {
-        let declared = declaration(stack, FIRST).map(|own| stack.push_field(own, &text));
+        let declared =
+            declaration(stack, FIRST).map(|declaration| stack.push_field(declaration, &text));
         declared.map_or(Ok(false), |slot| stack.value(slot).map(|value| !value.is_nil()))
     })?;
     match is_declared {

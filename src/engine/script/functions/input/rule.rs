@@ -370,7 +370,7 @@ impl<'r> Rule<'r> {
             Given::LongNumber(text) => self.of_text(&text.as_bytes()),
             Given::Value(value) if value.is_null() => Ok(Some(Value::Nil)),
             Given::Value(value) if self.kind == Type::Number => {
-                Ok(numbers::as_number(&value).map(|own| Value::Number(own.as_float())))
+                Ok(numbers::as_number(&value).map(|number| Value::Number(number.as_float())))
             }
             Given::Value(value) => Ok(self.has_type(&value)?.then_some(value)),
         }
@@ -403,7 +403,7 @@ impl<'r> Rule<'r> {
             (Type::Number, _) if is_number() => str::from_utf8(text)
                 .ok()
                 .and_then(|text| text.parse::<f64>().ok())
-                .filter(|own| own.is_finite())
+                .filter(|number| number.is_finite())
                 .map(Value::Number),
             (Type::Integer, _) if is_number() => match Number::parse(text) {
                 Ok(Number::Float(_)) => None,

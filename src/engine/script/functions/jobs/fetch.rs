@@ -46,7 +46,7 @@ pub(super) fn fetch(
              GET, read-only script, batch or dry run. In a job, use `kvdb.send` with a `reply`",
         ));
     }
-    let Session { earlier, answer, now, secrets, request, txn, .. } = &mut *session;
+    let Session { earlier, response, now, secrets, request, txn, .. } = &mut *session;
     let fetches = &mut earlier.fetches;
     if let Some(result) = fetches.take(&send, own_key.as_deref()) {
         drop(session);
@@ -76,7 +76,7 @@ pub(super) fn fetch(
             "the data changed during `kvdb.fetch`, and the new request has the `idempotency-key` of the old one; nothing was written. Derive that key from all that the request depends on".to_owned(),
         )));
     }
-    answer.hand_off(Handoff::Suspend(Suspension::Fetch(Box::new(fetch))));
+    response.hand_off(Handoff::Suspend(Suspension::Fetch(Box::new(fetch))));
     Err(host.budget.stop())
 }
 
