@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::QUEUE_REQUESTS_MAX;
+use super::disk_rules::{self, LOADING_MAX};
 use super::pool::credit::Credit;
 use super::request::{QueuedRequest, Unconfirmed};
 use super::shedding::Shedding;
@@ -38,8 +39,6 @@ const QUEUE_RESERVE: usize = 256;
 const SINGLES_RESERVE: usize = 1024;
 /// Runs of a request before it is answered with the reason for its failures.
 const ATTEMPTS_MAX: u32 = 32;
-/// Requests of one bucket whose rows are being loaded. The others stay in the queue, where its limits apply.
-pub(super) const LOADING_MAX: usize = 128;
 
 /// The requests of one bucket. The lock is held to look and to move requests, never while one runs.
 pub(super) struct BucketQueue {
@@ -258,11 +257,11 @@ impl BucketQueue {
 
     /// Lets the request of this run go first, since it has waited already. Returns true if the queue must be scheduled.
     ///
-    /// With `may_wait`, a queue with a command in flight is not scheduled, because that command's outcome will do it. It is scheduled
-    /// anyway if all places for loading were taken, since the disk would otherwise idle until then.
-    pub(super) fn resume(&self, run: u64, may_wait: bool) -> bool {
+    /// A queue with a command in flight may be left for that command's outcome to schedule.
+    pub(super) fn resume(&self, run: u64, is_distant: bool) -> bool {
         let mut inner = self.inner.lock();
-        let waits = may_wait && !inner.in_flight.is_empty() && inner.loading.len() < LOADING_MAX;
+        let waits = !inner.in_flight.is_empty()
+            && disk_rules::waits_for_commit(is_distant, inner.loading.len());
         let position = inner.loading.iter().position(|waiting| waiting.run == run);
         if let Some(queued) = position.and_then(|position| inner.loading.remove(position)) {
             let first = &mut inner.waiting.singles.first;

@@ -58,6 +58,7 @@ mod batching;
 mod bucket_queue;
 mod bucket_queues;
 mod disk_reads;
+mod disk_rules;
 mod features;
 mod inline;
 mod pool;

@@ -16,10 +16,11 @@ use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::{BucketId, Transaction};
 use kvdb_engine::eval::{Run, Stats};
 use kvdb_engine::script::{self, PreparedCall, Report, Vm};
-use kvdb_replica::storage::{DiskSpeed, State};
+use kvdb_replica::storage::State;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::disk_reads::DiskReads;
+use super::disk_rules;
 use super::inline::{self, Attempt};
 use super::pool::time_limit::TimeLimit;
 use super::shedding::{self, Shedding};
@@ -115,9 +116,8 @@ impl Readers {
     ) -> Result<(Report, Duration)> {
         let unfinished = self.unfinished.clone();
         if call.call.kind.may_run_inline() {
-            // As in the executor, a call that is alone gains nothing by leaving a fast disk to another thread.
             let speed = self.state.disk_speed();
-            let waits_for_disk = speed == DiskSpeed::Fast && unfinished.calls() == 1;
+            let waits_for_disk = disk_rules::reads_in_place(speed, || unfinished.calls() == 1);
             let mut attempt = inline::attempt(&self.limits, &call, txn, waits_for_disk);
             if let Attempt::Missed(txn) = attempt {
                 let (bucket, limits, call) = (txn.bucket(), self.limits.clone(), call.clone());

@@ -17,11 +17,12 @@ use kvdb_core::mutant::{self, Mutant};
 use kvdb_engine::eval::{self, CallResult, Context, Evaluation, Output, Wake, Written};
 use kvdb_engine::script::{Entropy, Vm, Watchdog};
 use kvdb_replica::raft::{Proposal, ProposalOutcome};
-use kvdb_replica::storage::{DiskSpeed, memory_only};
+use kvdb_replica::storage::memory_only;
 
 use super::Executor;
 use super::batching::Batching;
 use super::bucket_queue::{BucketQueue, IN_FLIGHT_MAX, NextStep, Taken};
+use super::disk_rules;
 use super::pool::stopwatch::Stopwatch;
 use super::pool::{Lane, threads};
 use super::proposals::TurnProposals;
@@ -144,12 +145,9 @@ impl Turn<'_> {
             || self.executor.pool.has_ready_bucket()
     }
 
-    /// Returns true if the next request should read the disk on this thread. A rehearsal takes about as long as a read of a fast disk,
-    /// and gains nothing while no other request could run meanwhile.
     fn waits_for_disk(&self) -> bool {
-        self.executor.state.disk_speed() == DiskSpeed::Fast
-            && self.queue.is_empty()
-            && !self.others_wait()
+        let is_alone = || self.queue.is_empty() && !self.others_wait();
+        disk_rules::reads_in_place(self.executor.state.disk_speed(), is_alone)
     }
 
     /// Returns true if this thread's lane runs such a request.

@@ -381,7 +381,7 @@ fn calls_whose_rows_are_loaded_go_first_in_the_order_of_their_loading() {
     let ((mut urgent, _response), run_of) = (queued(), |seed: u64| seed + 1);
     urgent.request.seed = 1000;
     enqueue(&queue, urgent);
-    assert_eq!([5, 2, 7].map(|seed| queue.resume(run_of(seed), true)), [true, false, false]);
+    assert_eq!([5, 2, 7].map(|seed| queue.resume(run_of(seed), false)), [true, false, false]);
     assert_eq!([(); 5].map(|()| next(&queue).0.request.seed), [5, 2, 7, 1000, LOADING_MAX as u64]);
 }
 
@@ -396,7 +396,7 @@ fn a_request_that_returns_from_the_disk_gets_its_turn_at_once_or_with_the_next_o
             let run = missing.run;
             queue.suspend(missing, 1);
             assert_eq!(queue.end_turn(), NOTHING);
-            assert_eq!(queue.resume(run, may_wait), !may_wait);
+            assert_eq!(queue.resume(run, !may_wait), !may_wait);
             assert_eq!(settle(&queue, 0, outcome.clone()).schedule, may_wait, "{outcome:?}");
         }
     }
@@ -412,5 +412,5 @@ fn a_request_that_frees_the_last_place_for_loading_does_not_wait_for_an_outcome(
         queue.suspend(next(&queue).0, 1);
     }
     assert_eq!(queue.end_turn(), NOTHING);
-    assert!(queue.resume(2, true));
+    assert!(queue.resume(2, false));
 }

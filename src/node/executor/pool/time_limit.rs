@@ -12,16 +12,12 @@ use kvdb_engine::script::{Limits, Watchdog};
 use kvdb_replica::storage::DiskSpeed;
 
 use super::threads;
+use crate::executor::disk_rules;
 
 /// The bound by the wall clock is this many times the limit.
 const WALL_FACTOR: u32 = 4;
 /// It is at least this, which is just within the time that a caller waits for an outcome.
 const WALL_MIN: Duration = Duration::from_secs(8);
-
-/// The CPU time of a script on a thread of the disk pool. Those threads are many, and must not take all cores.
-const DISK_THREAD_MS: u64 = 50;
-/// The same on a fast disk. A script that computes for longer gains little there, and would hold up the reads of single keys.
-const FAST_DISK_THREAD_MS: u64 = 1;
 
 /// The clocks of one call, on the thread that runs it.
 pub(crate) struct TimeLimit {
@@ -42,7 +38,7 @@ impl TimeLimit {
     }
 
     pub(crate) fn for_disk_thread(limits: &Limits, speed: DiskSpeed) -> Self {
-        let most = if speed == DiskSpeed::Slow { DISK_THREAD_MS } else { FAST_DISK_THREAD_MS };
+        let most = disk_rules::script_time_ms(speed);
         Self::start(&Limits { time_ms: limits.time_ms.min(most), ..limits.clone() })
     }
 

@@ -13,11 +13,10 @@ use std::sync::atomic::Ordering;
 use kvdb_core::kv::{BucketId, CommandId, store};
 use kvdb_engine::eval::{self, Context, Request};
 use kvdb_engine::script::Vm;
-use kvdb_replica::storage::DiskSpeed;
 
 use crate::executor::Executor;
-use crate::executor::bucket_queue::{BucketQueue, LOADING_MAX};
-use crate::executor::disk_reads::THREADS;
+use crate::executor::bucket_queue::BucketQueue;
+use crate::executor::disk_rules;
 use crate::executor::pool::time_limit::TimeLimit;
 use crate::executor::request::QueuedRequest;
 
@@ -28,8 +27,7 @@ pub(in crate::executor) fn submit(
     queued: QueuedRequest,
 ) {
     let run = queued.run;
-    // Most lines may have their rows already. On a fast disk, prefetching all would cost more than the few misses do.
-    let lines = if executor.state.disk_speed() == DiskSpeed::Slow { LOADING_MAX } else { THREADS };
+    let lines = disk_rules::prefetched_lines(executor.state.disk_speed());
     for request in queue.suspend(queued, lines) {
         let (own_executor, own_queue) = (Arc::clone(executor), Arc::clone(queue));
         let task = move |vm: &mut _| {
@@ -43,9 +41,7 @@ pub(in crate::executor) fn submit(
 }
 
 fn resume(executor: &Executor, queue: &Arc<BucketQueue>, run: u64) {
-    // Requests return from the disk one at a time. With a commit for each, three nodes lose 7% on a disk of 500 µs, and 11% on one of 100 µs.
-    let may_wait = !executor.is_distant.load(Ordering::Relaxed);
-    if queue.resume(run, may_wait) {
+    if queue.resume(run, executor.is_distant.load(Ordering::Relaxed)) {
         executor.pool.schedule(Arc::clone(queue));
     } else if executor.ready.borrow().is_none() {
         // A deposed leader may never learn the outcome for which the request would wait.
