@@ -21,7 +21,7 @@ from tree import CRATES, Tree
 
 SURVIVORS = Path(__file__).with_name("survivors.txt")
 # These tests take minutes, or fail on a busy machine without any mutant.
-LEFT_OUT = re.compile(r"_(timed|timed_on_disk|nightly|releases)$")
+LEFT_OUT = re.compile(r"\b(ci::alone|nightly)::|_releases$")
 # A mutant may allocate without end.
 MEMORY_LIMIT = ["prlimit", f"--data={8 << 30}"]
 # Many tests mostly wait.

@@ -6,24 +6,24 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::Command;
 
-/// Returns the size of a long test: `full` in `make test-full`, otherwise `small`. That target selects the tests whose
-/// names have the word `_sized`.
+/// Returns the size of a long test: `full` if `KVDB_TEST_FULL` is set, otherwise `small`. The nextest profile `full`
+/// selects the tests in modules named `sized`.
 pub fn sized<T>(small: T, full: T) -> T {
     if env::var_os("KVDB_TEST_FULL").is_some() { full } else { small }
 }
 
-/// Returns the variables that make nodes tolerate a busy machine in the cluster tests of `make test`. Flags override them.
+/// Returns the variables that make nodes tolerate a busy machine in the cluster tests. Flags override them.
 ///
 /// With the default options, a leader that gets no core for 1.2 seconds is replaced, which fails the requests of that
 /// moment, and any script that waits 100 ms for a core adds an entry to its bucket's log. A killed leader is still
-/// replaced at once. The higher tiers and the campaigns test the defaults, and `make test-default-election` repeats
-/// these tests with the default election timeout.
+/// replaced at once. The campaigns test the defaults, and so do the tests in `DEFAULT_TIMING`.
+/// `KVDB_TEST_DEFAULT_ELECTION` gives the other tests the default election timeout too.
 pub(crate) fn tolerant_options() -> &'static [(&'static str, &'static str)] {
     const NO_SLOW_SCRIPTS: (&str, &str) = ("KVDB_SCRIPT_SLOW_MS", "600000");
-    let tiers = ["_timed", "_ci", "_sample", "_timed_on_disk", "_nightly"];
+    const DEFAULT_TIMING: [&str; 3] = ["::default_timing::", "::ci::alone::", "::nightly::"];
     let applies = env::var("NEXTEST_BINARY_ID").is_ok_and(|id| id.ends_with("::cluster"))
         && env::var("NEXTEST_TEST_NAME")
-            .is_ok_and(|name| !tiers.iter().any(|end| name.ends_with(end)));
+            .is_ok_and(|name| !DEFAULT_TIMING.iter().any(|module| name.contains(module)));
     if !applies {
         &[]
     } else if env::var_os("KVDB_TEST_DEFAULT_ELECTION").is_some() {

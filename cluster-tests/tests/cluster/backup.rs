@@ -204,59 +204,6 @@ async fn start_alone(data: &Path, launch: Launch) -> Cluster {
     alone
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn any_moment_comes_back_although_leaders_were_killed_sized_heavy() {
-    let scenario = Scenario::begin("backup");
-    let store = scenario.dir().join("backups");
-    let store = store.to_str().unwrap();
-    scenario.phase("three nodes keep a backup");
-    let launch =
-        Launch::of(3).flag("--backup-to", store).snapshot_entries(3000).keep_entries(100_000);
-    let mut cluster = launch.start(&scenario).await;
-    create_buckets(&cluster).await;
-    wait_for_backup(&cluster).await;
-
-    scenario.phase("writes, and the leader is killed twice");
-    let clients = Clients::start(&cluster);
-    let mut moments = Vec::new();
-    for _ in 0..2 {
-        more_calls(&cluster, sized(200, 1000)).await;
-        moments.push(SystemTime::now());
-        // A second writer, and a second base.
-        cluster.ok(&format!("backup create {store} --full"));
-        let leader = cluster.leader().await;
-        cluster.kill(leader);
-        cluster.restart(leader);
-    }
-    let calls = clients.stop(&cluster).await;
-    let digest = cluster.agree().await;
-    wait_for_backup(&cluster).await;
-    scenario.figure("calls", calls.iter().map(|(_, calls)| calls.len()).sum::<usize>());
-
-    scenario
-        .phase("each moment has what was acknowledged before it, and nothing that began after it");
-    check_moments(&cluster, store, &moments, &calls).await;
-
-    scenario.phase("so have new clusters of random moments");
-    check_whole_moments(&scenario, &cluster, store, &calls).await;
-
-    scenario.phase("the newest is the cluster itself");
-    let data = scenario.dir().join("restored");
-    let entry = digest.applied_index.to_string();
-    let restored = cluster
-        .ok(&format!("restore --from {store} --data {} --index {entry}", data.display()))
-        .stdout;
-    scenario.say(&restored);
-    let verified = cluster.ok(&format!("backup verify {store} --all")).stdout;
-    scenario.say(&verified);
-    let alone = start_alone(&data, Launch::of(1)).await;
-    assert_eq!(alone.agree().await.bucket("shop").digest, digest.bucket("shop").digest);
-    assert_eq!(
-        counted(&alone, "shop", None).await,
-        calls.iter().map(|(_, calls)| calls.len()).collect::<Vec<_>>()
-    );
-}
-
 /// Sets a number in a bucket, and returns the revision that the answer names.
 async fn set(cluster: &Cluster, bucket: &str, number: usize) -> u64 {
     let key = cluster.at(1, &format!("/{bucket}/number"));
@@ -377,40 +324,6 @@ async fn check_revision(cluster: &Cluster, store: &str, number: usize, revision:
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_was_away_copies_what_it_missed_too_sized_heavy() {
-    let scenario = Scenario::begin("backup-away");
-    let store = scenario.dir().join("backups");
-    let store = store.to_str().unwrap();
-    let mut cluster = Launch::of(3).start(&scenario).await;
-    create_buckets(&cluster).await;
-    let leader = cluster.leader().await;
-    let away = cluster.others(leader)[0];
-    let write = async |cluster: &Cluster, number: usize| {
-        let key = cluster.at(leader, "/shop/number");
-        cluster.http.put(key, number.to_string()).expect(200).await;
-    };
-    write(&cluster, 0).await;
-    assert!(cluster.cli(away, &["backup", "create", store]).success);
-    for number in 1..=sized(1, 3) {
-        cluster.kill(away);
-        write(&cluster, number).await;
-        let moment = humantime::format_rfc3339_nanos(SystemTime::now()).to_string();
-        tokio::time::sleep(Duration::from_secs(2)).await;
-        cluster.restart(away);
-        wait::until("a backup", Duration::from_secs(20), async || {
-            let output = cluster.cli(away, &["backup", "create", store]);
-            if output.success { Ok(()) } else { Err(output.stderr) }
-        })
-        .await;
-        let data = scenario.dir().join(format!("restored-{number}"));
-        cluster.ok(&format!("restore --from {store} --data {} --at {moment}", data.display()));
-        let alone = start_alone(&data, Launch::of(1)).await;
-        let found = alone.http.get(alone.at(1, "/shop/number")).expect(200).await;
-        assert_eq!(found.text(), number.to_string());
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_of_the_first_format_is_restored() {
     let scenario = Scenario::begin("backup-format-1");
     let store = crate::released::path("0.2", "backup-with-two-bases");
@@ -464,54 +377,6 @@ async fn a_backup_of_the_first_format_is_restored() {
     );
 }
 
-/// The store refuses, is slow, and cuts uploads half-way, while leaders are killed. Then all nodes are lost at once.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_outlives_a_bad_store_and_the_loss_of_all_nodes_sized_timed() {
-    const STORE: &str = "s3://backups/bad";
-    let scenario = Scenario::begin("bad-store");
-    let service = ObjectStore::start(scenario.dir()).await;
-    let launch = Launch::of(3).flag("--backup-to", STORE).env(service.env());
-    let mut cluster = launch.start(&scenario).await;
-    create_buckets(&cluster).await;
-
-    wait_for_backup(&cluster).await;
-
-    let clients = Clients::start(&cluster);
-    let mut moments = Vec::new();
-    for gate in [Gate::Slow, Gate::Cut, Gate::Closed, Gate::Cut] {
-        scenario.phase(&format!("writes, and the store is {gate:?}"));
-        service.set(gate);
-        service.until_used().await;
-        more_calls(&cluster, 200).await;
-        moments.push(SystemTime::now());
-        if gate == Gate::Cut {
-            let leader = cluster.leader().await;
-            cluster.kill(leader);
-            cluster.restart(leader);
-        }
-    }
-    scenario.phase("the store is back");
-    service.set(Gate::Open);
-    wait_for_backup(&cluster).await;
-    let calls = clients.stop(&cluster).await;
-
-    scenario.phase("all nodes are lost at once");
-    let lost = SystemTime::now();
-    cluster.kill_all(&cluster.ids());
-    let data = scenario.dir().join("restored");
-    let restored = cluster.ok(&format!("restore --from {STORE} --data {}", data.display())).stdout;
-    scenario.say(&restored);
-    let alone = start_alone(&data, Launch::of(1).env(service.env())).await;
-    let counts = counted(&alone, "shop", None).await;
-    for ((_, calls), count) in calls.iter().zip(&counts) {
-        let safe = calls.iter().filter(|(_, end)| *end + LOSS_MAX < lost).count();
-        assert!((safe..=calls.len()).contains(count), "{safe} <= {count} <= {}", calls.len());
-    }
-
-    scenario.phase("each moment comes back");
-    check_moments(&alone, STORE, &moments, &calls).await;
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bucket_comes_back_from_a_service_that_speaks_s3() {
     let scenario = Scenario::begin("s3");
@@ -533,4 +398,164 @@ async fn a_bucket_comes_back_from_a_service_that_speaks_s3() {
         assert_eq!(cluster.ok(&format!("get {bucket} apples --key {key}")).stdout, value);
     }
     cluster.ok(&format!("backup verify {STORE}"));
+}
+
+mod ci {
+    use super::*;
+
+    mod sized {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn any_moment_comes_back_although_leaders_were_killed() {
+            let scenario = Scenario::begin("backup");
+            let store = scenario.dir().join("backups");
+            let store = store.to_str().unwrap();
+            scenario.phase("three nodes keep a backup");
+            let launch = Launch::of(3)
+                .flag("--backup-to", store)
+                .snapshot_entries(3000)
+                .keep_entries(100_000);
+            let mut cluster = launch.start(&scenario).await;
+            create_buckets(&cluster).await;
+            wait_for_backup(&cluster).await;
+
+            scenario.phase("writes, and the leader is killed twice");
+            let clients = Clients::start(&cluster);
+            let mut moments = Vec::new();
+            for _ in 0..2 {
+                more_calls(&cluster, sized(200, 1000)).await;
+                moments.push(SystemTime::now());
+                // A second writer, and a second base.
+                cluster.ok(&format!("backup create {store} --full"));
+                let leader = cluster.leader().await;
+                cluster.kill(leader);
+                cluster.restart(leader);
+            }
+            let calls = clients.stop(&cluster).await;
+            let digest = cluster.agree().await;
+            wait_for_backup(&cluster).await;
+            scenario.figure("calls", calls.iter().map(|(_, calls)| calls.len()).sum::<usize>());
+
+            scenario.phase(
+                "each moment has what was acknowledged before it, and nothing that began after it",
+            );
+            check_moments(&cluster, store, &moments, &calls).await;
+
+            scenario.phase("so have new clusters of random moments");
+            check_whole_moments(&scenario, &cluster, store, &calls).await;
+
+            scenario.phase("the newest is the cluster itself");
+            let data = scenario.dir().join("restored");
+            let entry = digest.applied_index.to_string();
+            let restored = cluster
+                .ok(&format!("restore --from {store} --data {} --index {entry}", data.display()))
+                .stdout;
+            scenario.say(&restored);
+            let verified = cluster.ok(&format!("backup verify {store} --all")).stdout;
+            scenario.say(&verified);
+            let alone = start_alone(&data, Launch::of(1)).await;
+            assert_eq!(alone.agree().await.bucket("shop").digest, digest.bucket("shop").digest);
+            assert_eq!(
+                counted(&alone, "shop", None).await,
+                calls.iter().map(|(_, calls)| calls.len()).collect::<Vec<_>>()
+            );
+        }
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn a_node_that_was_away_copies_what_it_missed_too() {
+            let scenario = Scenario::begin("backup-away");
+            let store = scenario.dir().join("backups");
+            let store = store.to_str().unwrap();
+            let mut cluster = Launch::of(3).start(&scenario).await;
+            create_buckets(&cluster).await;
+            let leader = cluster.leader().await;
+            let away = cluster.others(leader)[0];
+            let write = async |cluster: &Cluster, number: usize| {
+                let key = cluster.at(leader, "/shop/number");
+                cluster.http.put(key, number.to_string()).expect(200).await;
+            };
+            write(&cluster, 0).await;
+            assert!(cluster.cli(away, &["backup", "create", store]).success);
+            for number in 1..=sized(1, 3) {
+                cluster.kill(away);
+                write(&cluster, number).await;
+                let moment = humantime::format_rfc3339_nanos(SystemTime::now()).to_string();
+                tokio::time::sleep(Duration::from_secs(2)).await;
+                cluster.restart(away);
+                wait::until("a backup", Duration::from_secs(20), async || {
+                    let output = cluster.cli(away, &["backup", "create", store]);
+                    if output.success { Ok(()) } else { Err(output.stderr) }
+                })
+                .await;
+                let data = scenario.dir().join(format!("restored-{number}"));
+                cluster
+                    .ok(&format!("restore --from {store} --data {} --at {moment}", data.display()));
+                let alone = start_alone(&data, Launch::of(1)).await;
+                let found = alone.http.get(alone.at(1, "/shop/number")).expect(200).await;
+                assert_eq!(found.text(), number.to_string());
+            }
+        }
+    }
+
+    mod alone {
+        use super::*;
+
+        mod sized {
+            use super::*;
+
+            /// The store refuses, is slow, and cuts uploads half-way, while leaders are killed. Then all nodes are lost at once.
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn a_backup_outlives_a_bad_store_and_the_loss_of_all_nodes() {
+                const STORE: &str = "s3://backups/bad";
+                let scenario = Scenario::begin("bad-store");
+                let service = ObjectStore::start(scenario.dir()).await;
+                let launch = Launch::of(3).flag("--backup-to", STORE).env(service.env());
+                let mut cluster = launch.start(&scenario).await;
+                create_buckets(&cluster).await;
+
+                wait_for_backup(&cluster).await;
+
+                let clients = Clients::start(&cluster);
+                let mut moments = Vec::new();
+                for gate in [Gate::Slow, Gate::Cut, Gate::Closed, Gate::Cut] {
+                    scenario.phase(&format!("writes, and the store is {gate:?}"));
+                    service.set(gate);
+                    service.until_used().await;
+                    more_calls(&cluster, 200).await;
+                    moments.push(SystemTime::now());
+                    if gate == Gate::Cut {
+                        let leader = cluster.leader().await;
+                        cluster.kill(leader);
+                        cluster.restart(leader);
+                    }
+                }
+                scenario.phase("the store is back");
+                service.set(Gate::Open);
+                wait_for_backup(&cluster).await;
+                let calls = clients.stop(&cluster).await;
+
+                scenario.phase("all nodes are lost at once");
+                let lost = SystemTime::now();
+                cluster.kill_all(&cluster.ids());
+                let data = scenario.dir().join("restored");
+                let restored =
+                    cluster.ok(&format!("restore --from {STORE} --data {}", data.display())).stdout;
+                scenario.say(&restored);
+                let alone = start_alone(&data, Launch::of(1).env(service.env())).await;
+                let counts = counted(&alone, "shop", None).await;
+                for ((_, calls), count) in calls.iter().zip(&counts) {
+                    let safe = calls.iter().filter(|(_, end)| *end + LOSS_MAX < lost).count();
+                    assert!(
+                        (safe..=calls.len()).contains(count),
+                        "{safe} <= {count} <= {}",
+                        calls.len()
+                    );
+                }
+
+                scenario.phase("each moment comes back");
+                check_moments(&alone, STORE, &moments, &calls).await;
+            }
+        }
+    }
 }

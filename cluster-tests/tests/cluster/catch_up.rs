@@ -94,110 +94,123 @@ impl Absence {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_snapshot_suffices_although_the_log_outgrows_its_limit_heavy() {
-    let scenario = Scenario::begin("catch-up");
-    let mut absence =
-        Absence::begin(&scenario, Launch::of(3).flag("--log-bytes-max", MIB), 2).await;
-    let load = absence.load();
-    absence.cluster.restart(absence.follower);
-    absence.until_caught_up().await;
-    let written = load.acked() * (64 << 10);
-    let Absence { cluster, leader, follower } = &absence;
-    let log = fs::read_to_string(cluster.log(*follower)).unwrap();
-    assert_eq!(log.matches("snapshot installed").count(), 1);
-    assert!(written > MIB, "only {written} bytes were written during the transfer");
+mod ci {
+    use super::*;
 
-    scenario.phase("the log is purged again, and the kept files are deleted");
-    let last = cluster.status(*leader).await.last_log_index;
-    wait::until("the hold to end", PATIENCE, async || {
-        let (purged, kept) = (cluster.try_status(*leader).await?.purged_index, absence.kept());
-        holds(purged > last && kept.is_empty(), || format!("{purged:?} of {last:?}, {kept:?}"))
-    })
-    .await;
-    load.stop().await;
-    cluster.agree().await;
-}
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn one_snapshot_suffices_although_the_log_outgrows_its_limit() {
+        let scenario = Scenario::begin("catch-up");
+        let mut absence =
+            Absence::begin(&scenario, Launch::of(3).flag("--log-bytes-max", MIB), 2).await;
+        let load = absence.load();
+        absence.cluster.restart(absence.follower);
+        absence.until_caught_up().await;
+        let written = load.acked() * (64 << 10);
+        let Absence { cluster, leader, follower } = &absence;
+        let log = fs::read_to_string(cluster.log(*follower)).unwrap();
+        assert_eq!(log.matches("snapshot installed").count(), 1);
+        assert!(written > MIB, "only {written} bytes were written during the transfer");
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_without_space_for_the_log_warns_solo_heavy() {
-    let scenario = Scenario::begin("catch-up-no-space");
-    // With less than twice its reserve, a node saves space but still accepts writes.
-    let disk = nix::sys::statvfs::statvfs(scenario.dir()).unwrap();
-    let reserve = disk.blocks_available() * disk.fragment_size() / 3 * 2;
-    let launch = Launch::of(3).flag("--log-bytes-max", MIB).flag("--disk-reserve-bytes", reserve);
-    let mut absence = Absence::begin(&scenario, launch, 2).await;
-    let load = absence.load();
-    absence.cluster.restart(absence.follower);
-    absence.until_warning(true).await;
-    load.stop().await;
-    absence.until_warning(false).await;
-    absence.cluster.agree().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transfer_sends_only_the_files_that_the_receiver_lacks_heavy() {
-    // The leader gets two more files, and RocksDB would merge eight into one.
-    const TABLES: u64 = 5;
-    let scenario = Scenario::begin("catch-up-resumed");
-    let mut absence = Absence::begin(&scenario, Launch::of(3), TABLES).await;
-    let follower = absence.follower;
-    let large = |absence: &Absence| -> Vec<PathBuf> {
-        absence
-            .kept()
-            .into_iter()
-            .filter(|file| file.metadata().is_ok_and(|file| file.len() > MIB))
-            .collect()
-    };
-
-    scenario.phase("the receiver is killed, and one of its files changes");
-    absence.cluster.restart(follower);
-    wait::until("four files", PATIENCE, async || holds(large(&absence).len() >= 4, String::new))
+        scenario.phase("the log is purged again, and the kept files are deleted");
+        let last = cluster.status(*leader).await.last_log_index;
+        wait::until("the hold to end", PATIENCE, async || {
+            let (purged, kept) = (cluster.try_status(*leader).await?.purged_index, absence.kept());
+            holds(purged > last && kept.is_empty(), || format!("{purged:?} of {last:?}, {kept:?}"))
+        })
         .await;
-    absence.cluster.kill(follower);
-    let (kept, before) = (large(&absence), absence.sent_mib().await);
-    let mut bytes = fs::read(&kept[0]).unwrap();
-    bytes[100_000] ^= 1;
-    fs::write(&kept[0], bytes).unwrap();
-    absence.cluster.restart(follower);
-    absence.until_caught_up().await;
-    absence.cluster.agree().await;
-    let (sent, lacking) = (absence.sent_mib().await - before, TABLES - kept.len() as u64 + 1);
-    // The sender may have filled its buffers after the kill.
-    assert!(
-        (lacking * TABLE_MIB..=lacking * TABLE_MIB + 4).contains(&sent),
-        "{sent} MiB for {lacking} files"
-    );
-    let log = fs::read_to_string(absence.cluster.log(follower)).unwrap();
-    assert!(!log.contains("a snapshot was not taken"), "the changed file was used: {log}");
+        load.stop().await;
+        cluster.agree().await;
+    }
 
-    scenario.phase("after another absence, the follower's own files are used");
-    absence.cluster.http.put(absence.cluster.at(absence.leader, "/b/k"), "v").expect(200).await;
-    wait::until("no kept files", PATIENCE, async || holds(absence.kept().is_empty(), String::new))
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_transfer_sends_only_the_files_that_the_receiver_lacks() {
+        // The leader gets two more files, and RocksDB would merge eight into one.
+        const TABLES: u64 = 5;
+        let scenario = Scenario::begin("catch-up-resumed");
+        let mut absence = Absence::begin(&scenario, Launch::of(3), TABLES).await;
+        let follower = absence.follower;
+        let large = |absence: &Absence| -> Vec<PathBuf> {
+            absence
+                .kept()
+                .into_iter()
+                .filter(|file| file.metadata().is_ok_and(|file| file.len() > MIB))
+                .collect()
+        };
+
+        scenario.phase("the receiver is killed, and one of its files changes");
+        absence.cluster.restart(follower);
+        wait::until("four files", PATIENCE, async || {
+            holds(large(&absence).len() >= 4, String::new)
+        })
         .await;
-    absence.cluster.kill(follower);
-    let before = absence.sent_mib().await;
-    absence.add_table(TABLES, 1).await;
-    absence.cluster.restart(follower);
-    absence.until_caught_up().await;
-    absence.cluster.agree().await;
-    let sent = absence.sent_mib().await - before;
-    assert!((1..=2).contains(&sent), "{sent} MiB");
-}
+        absence.cluster.kill(follower);
+        let (kept, before) = (large(&absence), absence.sent_mib().await);
+        let mut bytes = fs::read(&kept[0]).unwrap();
+        bytes[100_000] ^= 1;
+        fs::write(&kept[0], bytes).unwrap();
+        absence.cluster.restart(follower);
+        absence.until_caught_up().await;
+        absence.cluster.agree().await;
+        let (sent, lacking) = (absence.sent_mib().await - before, TABLES - kept.len() as u64 + 1);
+        // The sender may have filled its buffers after the kill.
+        assert!(
+            (lacking * TABLE_MIB..=lacking * TABLE_MIB + 4).contains(&sent),
+            "{sent} MiB for {lacking} files"
+        );
+        let log = fs::read_to_string(absence.cluster.log(follower)).unwrap();
+        assert!(!log.contains("a snapshot was not taken"), "the changed file was used: {log}");
 
-/// `make scale`, with a log that is purged about twice during each transfer.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_scale_test_passes_in_miniature_timed() {
-    let launch = Launch::of(3)
-        .flag("--log-bytes-max", MIB)
-        .flag("--snapshot-bytes-per-second", 8 * MIB)
-        .flag("--task-intervals", "backup=200ms,members=200ms");
-    let plan = Plan {
-        bytes: 20 * MIB,
-        memory_bytes: None,
-        writes_per_second: Some(150.0),
-        launch,
-        only_load: false,
-    };
-    scale::run(&Scenario::begin("scale"), &plan).await;
+        scenario.phase("after another absence, the follower's own files are used");
+        absence.cluster.http.put(absence.cluster.at(absence.leader, "/b/k"), "v").expect(200).await;
+        wait::until("no kept files", PATIENCE, async || {
+            holds(absence.kept().is_empty(), String::new)
+        })
+        .await;
+        absence.cluster.kill(follower);
+        let before = absence.sent_mib().await;
+        absence.add_table(TABLES, 1).await;
+        absence.cluster.restart(follower);
+        absence.until_caught_up().await;
+        absence.cluster.agree().await;
+        let sent = absence.sent_mib().await - before;
+        assert!((1..=2).contains(&sent), "{sent} MiB");
+    }
+
+    mod alone {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn a_leader_without_space_for_the_log_warns() {
+            let scenario = Scenario::begin("catch-up-no-space");
+            // With less than twice its reserve, a node saves space but still accepts writes.
+            let disk = nix::sys::statvfs::statvfs(scenario.dir()).unwrap();
+            let reserve = disk.blocks_available() * disk.fragment_size() / 3 * 2;
+            let launch =
+                Launch::of(3).flag("--log-bytes-max", MIB).flag("--disk-reserve-bytes", reserve);
+            let mut absence = Absence::begin(&scenario, launch, 2).await;
+            let load = absence.load();
+            absence.cluster.restart(absence.follower);
+            absence.until_warning(true).await;
+            load.stop().await;
+            absence.until_warning(false).await;
+            absence.cluster.agree().await;
+        }
+
+        /// `make scale`, with a log that is purged about twice during each transfer.
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn the_scale_test_passes_in_miniature() {
+            let launch = Launch::of(3)
+                .flag("--log-bytes-max", MIB)
+                .flag("--snapshot-bytes-per-second", 8 * MIB)
+                .flag("--task-intervals", "backup=200ms,members=200ms");
+            let plan = Plan {
+                bytes: 20 * MIB,
+                memory_bytes: None,
+                writes_per_second: Some(150.0),
+                launch,
+                only_load: false,
+            };
+            scale::run(&Scenario::begin("scale"), &plan).await;
+        }
+    }
 }

@@ -21,30 +21,6 @@ end
 "#;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_leader_survives_scripts_that_exhaust_memory_and_stack_sized_timed() {
-    let scenario = Scenario::begin("out-of-memory");
-    // On a busy machine, the time limit would come first.
-    let mut cluster = Launch::of(3).flag("--script-time-ms", 8000).start(&scenario).await;
-    let leader = cluster.leader().await;
-    let term = cluster.status(leader).await.term;
-    cluster.create_bucket(leader, "b", "").await;
-    cluster.put_script(leader, "b", "rows", SHRINKS_TABLES).await;
-    for id in cluster.ids().into_iter().cycle().take(sized(12, 100)) {
-        let reply = cluster.http.get(cluster.at(id, "/b/scripts/rows")).follow().expect(500).await;
-        assert!(reply.text().starts_with("script_limit: memory"), "{reply}");
-    }
-
-    scenario.phase("a syntax tree of 120,000 levels");
-    let deep =
-        format!("return {}a{}", "(".repeat(250), format!("{})", "+a".repeat(490)).repeat(250));
-    cluster.http.put(cluster.at(leader, "/b/scripts/deep"), deep).expect(400).await;
-
-    let status = cluster.status(leader).await;
-    assert_eq!((status.leader, status.term), (Some(leader), term));
-    cluster.agree().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_fatal_signal_leaves_a_log_line() {
     let scenario = Scenario::begin("fatal-signal");
     let mut cluster = Launch::of(1).start(&scenario).await;
@@ -69,6 +45,51 @@ async fn a_fatal_signal_leaves_a_log_line() {
                 line.contains(&format!("ERROR kvdb::crash: fatal signal signal=\"{signal}\"")),
                 "{line}"
             );
+        }
+    }
+}
+
+mod ci {
+    use super::*;
+
+    mod alone {
+        use super::*;
+
+        mod sized {
+            use super::*;
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn the_leader_survives_scripts_that_exhaust_memory_and_stack() {
+                let scenario = Scenario::begin("out-of-memory");
+                // On a busy machine, the time limit would come first.
+                let mut cluster =
+                    Launch::of(3).flag("--script-time-ms", 8000).start(&scenario).await;
+                let leader = cluster.leader().await;
+                let term = cluster.status(leader).await.term;
+                cluster.create_bucket(leader, "b", "").await;
+                cluster.put_script(leader, "b", "rows", SHRINKS_TABLES).await;
+                for id in cluster.ids().into_iter().cycle().take(sized(12, 100)) {
+                    let reply = cluster
+                        .http
+                        .get(cluster.at(id, "/b/scripts/rows"))
+                        .follow()
+                        .expect(500)
+                        .await;
+                    assert!(reply.text().starts_with("script_limit: memory"), "{reply}");
+                }
+
+                scenario.phase("a syntax tree of 120,000 levels");
+                let deep = format!(
+                    "return {}a{}",
+                    "(".repeat(250),
+                    format!("{})", "+a".repeat(490)).repeat(250)
+                );
+                cluster.http.put(cluster.at(leader, "/b/scripts/deep"), deep).expect(400).await;
+
+                let status = cluster.status(leader).await;
+                assert_eq!((status.leader, status.term), (Some(leader), term));
+                cluster.agree().await;
+            }
         }
     }
 }

@@ -250,51 +250,6 @@ async fn lost(cluster: &Cluster, id: u64, stored: &BTreeSet<(u64, u64)>) -> usiz
     readers.join_all().await.into_iter().sum()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_disk_is_filled_and_emptied_over_and_over_sized_ci() {
-    let scenario = Scenario::begin_on_disk("disk-full");
-    let (mib, rounds) = (setting("KVDB_DISK_MIB", sized(256, 384)), setting("KVDB_DISK_ROUNDS", 3));
-    scenario.phase(&format!("three nodes with disks of {mib} MiB"));
-    let Some((mut cluster, _disks)) = cluster(&scenario, mib).await else { return };
-    let pids = cluster.pids();
-    for round in 1..=rounds + 1 {
-        cluster.create_bucket(1, &format!("round-{round}"), "").await;
-    }
-    let (writers, tasks) = Writers::start(cluster.urls(&[1, 2, 3]));
-    for round in 1..=rounds {
-        writers.until_full().await;
-        let stored: Vec<u64> = {
-            *writers.round.write().await += 1;
-            let stored = writers.stored.lock().await;
-            stored.iter().filter(|(of, _)| *of == round).map(|(_, serial)| *serial).collect()
-        };
-        scenario.phase(&format!("round {round}: full with {} keys", stored.len()));
-        let some: BTreeSet<_> = stored.iter().take(KEPT).map(|serial| (round, *serial)).collect();
-        for id in 1..=3 {
-            assert_eq!(lost(&cluster, id, &some).await, 0, "a full node {id} answers reads");
-        }
-        // The whole bucket, or its keys one by one or many at a time.
-        let how = round % 3;
-        let deleted = if how == 0 { &stored[..] } else { &stored[KEPT.min(stored.len())..] };
-        {
-            let mut all = writers.stored.lock().await;
-            all.retain(|(of, serial)| *of != round || !deleted.contains(serial));
-        }
-        if how == 0 {
-            let bucket = cluster.at(1, &format!("/round-{round}/?confirm=round-{round}"));
-            cluster.http.call("DELETE", bucket).must(PATIENCE).await;
-        } else {
-            delete(&cluster, round, deleted, how == 1).await;
-        }
-        let took = writers.until_taken().await;
-        scenario.figure("writes came back after", format!("{:.1} s", took.as_secs_f64()));
-        assert_eq!(cluster.pids(), pids);
-        assert_eq!(cluster.running().len(), 3, "no node ends");
-    }
-    scenario.figure("rounds", rounds);
-    conclude(&scenario, &mut cluster, (writers, tasks)).await;
-}
-
 /// Stops the writers, checks that all nodes have all acknowledged keys, and prints the outcomes.
 async fn conclude(
     scenario: &Scenario,
@@ -319,90 +274,6 @@ async fn conclude(
     scenario.figure("lost", missing);
     assert_eq!(missing, 0);
     assert_eq!(cluster.running().len(), 3, "no node ends");
-}
-
-/// Others take the space: first on the leader, then on a follower to the last byte, then everywhere.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_disk_is_filled_by_others_ci() {
-    const MIB_EACH: u64 = 1024;
-    let scenario = Scenario::begin_on_disk("disk-taken");
-    scenario.phase("three nodes");
-    let Some((mut cluster, disks)) = cluster(&scenario, MIB_EACH).await else { return };
-    let pids = cluster.pids();
-    cluster.create_bucket(1, "round-1", "").await;
-    let load = Writers::start(cluster.urls(&[1, 2, 3]));
-    let writers = Arc::clone(&load.0);
-    writers.until_taken().await;
-
-    scenario.phase("the leader's disk alone is nearly full");
-    let full = cluster.leader().await;
-    let filler = disks[&full].take(reserve(MIB_EACH) * 9 / 10).unwrap();
-    wait::until("another leader", Duration::from_secs(20), async || {
-        let leader = cluster.try_leader().await?;
-        holds(leader != full, || format!("{leader} leads"))
-    })
-    .await;
-    writers.until_taken().await;
-    assert_eq!(writers.full.load(Ordering::Relaxed), 0, "no write is refused");
-
-    scenario.phase("now a follower, it is full to the last byte");
-    std::fs::remove_file(&filler).unwrap();
-    let filler = disks[&full].take(0).unwrap();
-    for _ in 0..5 {
-        writers.until_taken().await;
-    }
-    assert_eq!(writers.full.load(Ordering::Relaxed), 0, "no write is refused");
-    std::fs::remove_file(&filler).unwrap();
-    wait::until("the follower to catch up", Duration::from_secs(60), async || {
-        let (one, other) = (cluster.try_status(full).await?, cluster.leader().await);
-        let last = cluster.try_status(other).await?.last_log_index;
-        let near = one.applied_index.zip(last).is_some_and(|(one, last)| one + 500 > last);
-        holds(near, || format!("{:?} of {last:?}", one.applied_index))
-    })
-    .await;
-
-    scenario.phase("all disks are full to the last byte");
-    let fillers: Vec<_> = disks.values().map(|disk| disk.take(0).unwrap()).collect();
-    writers.until_stalled(|| true).await;
-    assert_eq!(cluster.running().len(), 3, "they wait");
-    fillers.iter().for_each(|filler| std::fs::remove_file(filler).unwrap());
-    let took = writers.until_taken().await;
-    scenario.figure("writes came back after", format!("{:.1} s", took.as_secs_f64()));
-    assert_eq!(cluster.pids(), pids);
-    conclude(&scenario, &mut cluster, load).await;
-}
-
-/// Frequent snapshots make it likely that the disk is full during a flush, which stops RocksDB until it resumes.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_recovers_from_a_disk_that_is_briefly_full_sized_ci() {
-    let scenario = Scenario::begin_on_disk("disk-brief");
-    let launch =
-        Launch::of(3).snapshot_entries(50).keep_entries(200).flag("--write-buffer-bytes", MIB);
-    let Some((mut cluster, disks)) = cluster_of(launch, &scenario, 512).await else { return };
-    let (leader, pids) = (cluster.leader().await, cluster.pids());
-    let follower = cluster.others(leader)[0];
-    let counter = Counter::create(&cluster, leader, "counted").await;
-    let load = counter.load(cluster.urls(&[leader]), 2).with_think_time(sized(5, 0));
-    for round in 0..6 {
-        load.more_acked(200, PATIENCE).await;
-        let filler = disks[&follower].take(0).unwrap();
-        load.more_acked(100, PATIENCE).await;
-        tokio::time::sleep(Duration::from_millis(400 * round)).await;
-        if round == 5 {
-            until_disk_wait(&cluster, follower, true).await;
-        }
-        std::fs::remove_file(filler).unwrap();
-        let last = cluster.status(leader).await.last_log_index;
-        wait::until("the follower to take snapshots again", Duration::from_secs(30), async || {
-            let status = cluster.try_status(follower).await?;
-            holds(status.snapshot_index > last, || format!("{status:?}"))
-        })
-        .await;
-    }
-    until_disk_wait(&cluster, follower, false).await;
-    load.stop().await;
-    cluster.agree().await;
-    assert_eq!((cluster.pids(), cluster.running().len()), (pids, 3), "no node ends");
 }
 
 async fn until_disk_wait(cluster: &Cluster, id: u64, expected: bool) {
@@ -444,55 +315,218 @@ async fn until_writable(cluster: &Cluster) {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_cluster_accepts_writes_again_after_a_bucket_has_moved_away_ci() {
-    let scenario = Scenario::begin_on_disk("disk-move");
-    let Some((cluster, _disks)) = cluster(&scenario, 96).await else { return };
-    let old = crate::moves::Side::of(cluster).await;
-    let new =
-        crate::moves::Side::of(Cluster::launch(&Launch::of(1), scenario.dir().join("new"))).await;
-    let serial = fill(&old.cluster, "owner").await;
-    for action in ["", " --finish"] {
-        old.ok(&format!("bucket move large --yes --to {}{action}", new.cluster.url(1)));
+mod ci {
+    use super::*;
+
+    mod default_timing {
+        use super::*;
+
+        /// Others take the space: first on the leader, then on a follower to the last byte, then everywhere.
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn a_disk_is_filled_by_others() {
+            const MIB_EACH: u64 = 1024;
+            let scenario = Scenario::begin_on_disk("disk-taken");
+            scenario.phase("three nodes");
+            let Some((mut cluster, disks)) = cluster(&scenario, MIB_EACH).await else { return };
+            let pids = cluster.pids();
+            cluster.create_bucket(1, "round-1", "").await;
+            let load = Writers::start(cluster.urls(&[1, 2, 3]));
+            let writers = Arc::clone(&load.0);
+            writers.until_taken().await;
+
+            scenario.phase("the leader's disk alone is nearly full");
+            let full = cluster.leader().await;
+            let filler = disks[&full].take(reserve(MIB_EACH) * 9 / 10).unwrap();
+            wait::until("another leader", Duration::from_secs(20), async || {
+                let leader = cluster.try_leader().await?;
+                holds(leader != full, || format!("{leader} leads"))
+            })
+            .await;
+            writers.until_taken().await;
+            assert_eq!(writers.full.load(Ordering::Relaxed), 0, "no write is refused");
+
+            scenario.phase("now a follower, it is full to the last byte");
+            std::fs::remove_file(&filler).unwrap();
+            let filler = disks[&full].take(0).unwrap();
+            for _ in 0..5 {
+                writers.until_taken().await;
+            }
+            assert_eq!(writers.full.load(Ordering::Relaxed), 0, "no write is refused");
+            std::fs::remove_file(&filler).unwrap();
+            wait::until("the follower to catch up", Duration::from_secs(60), async || {
+                let (one, other) = (cluster.try_status(full).await?, cluster.leader().await);
+                let last = cluster.try_status(other).await?.last_log_index;
+                let near = one.applied_index.zip(last).is_some_and(|(one, last)| one + 500 > last);
+                holds(near, || format!("{:?} of {last:?}", one.applied_index))
+            })
+            .await;
+
+            scenario.phase("all disks are full to the last byte");
+            let fillers: Vec<_> = disks.values().map(|disk| disk.take(0).unwrap()).collect();
+            writers.until_stalled(|| true).await;
+            assert_eq!(cluster.running().len(), 3, "they wait");
+            fillers.iter().for_each(|filler| std::fs::remove_file(filler).unwrap());
+            let took = writers.until_taken().await;
+            scenario.figure("writes came back after", format!("{:.1} s", took.as_secs_f64()));
+            assert_eq!(cluster.pids(), pids);
+            conclude(&scenario, &mut cluster, load).await;
+        }
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn a_full_cluster_accepts_writes_again_after_a_bucket_has_moved_away() {
+            let scenario = Scenario::begin_on_disk("disk-move");
+            let Some((cluster, _disks)) = cluster(&scenario, 96).await else { return };
+            let old = crate::moves::Side::of(cluster).await;
+            let new =
+                crate::moves::Side::of(Cluster::launch(&Launch::of(1), scenario.dir().join("new")))
+                    .await;
+            let serial = fill(&old.cluster, "owner").await;
+            for action in ["", " --finish"] {
+                old.ok(&format!("bucket move large --yes --to {}{action}", new.cluster.url(1)));
+            }
+            until_writable(&old.cluster).await;
+            let last = new.cluster.http.get(new.cluster.at(1, &format!("/large/{}", serial - 1)));
+            assert_eq!(last.expect(200).await.text(), value(serial - 1));
+        }
+
+        /// A compaction copies the deleted rows that a reader can still see, so a stalled export makes it run out of space.
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn writes_come_back_after_a_compaction_ran_out_of_space() {
+            let scenario = Scenario::begin_on_disk("disk-compaction");
+            let launch = Launch::of(1).flag("--write-buffer-bytes", reserve(96) / 8);
+            let Some((cluster, disks)) = cluster_of(launch, &scenario, 96).await else { return };
+            // Deleting the bucket revokes any other key, which would end an export that has not stalled yet.
+            fill(&cluster, ADMIN_KEY).await;
+            let socket = TcpSocket::new_v4().unwrap();
+            // A buffer that grows could take the whole export.
+            socket.set_recv_buffer_size(4096).unwrap();
+            let address = cluster.url(1).trim_start_matches("http://").parse().unwrap();
+            let mut export = socket.connect(address).await.unwrap();
+            let request =
+                format!("GET /large/?export HTTP/1.0\r\nauthorization: Bearer {ADMIN_KEY}\r\n\r\n");
+            export.write_all(request.as_bytes()).await.unwrap();
+            let mut status = [0; 12];
+            export.read_exact(&mut status).await.unwrap();
+            assert_eq!(&status, b"HTTP/1.0 200");
+
+            cluster
+                .http
+                .call("DELETE", cluster.at(1, "/large/?confirm=large"))
+                .bearer(ADMIN_KEY)
+                .expect(200)
+                .await;
+            let log = disks[&1].path().join("data/state/db-1/LOG");
+            wait::until("RocksDB to reject a compaction", PATIENCE, async || {
+                let log = std::fs::read_to_string(&log).map_err(|error| error.to_string())?;
+                holds(log.contains("Compaction too large"), || cluster.log_tail(1))
+            })
+            .await;
+            drop(export);
+            until_writable(&cluster).await;
+            cluster.until_logged(1, "the space of deleted rows is not free yet").await;
+        }
+
+        mod sized {
+            use super::*;
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn a_disk_is_filled_and_emptied_over_and_over() {
+                let scenario = Scenario::begin_on_disk("disk-full");
+                let (mib, rounds) =
+                    (setting("KVDB_DISK_MIB", sized(256, 384)), setting("KVDB_DISK_ROUNDS", 3));
+                scenario.phase(&format!("three nodes with disks of {mib} MiB"));
+                let Some((mut cluster, _disks)) = cluster(&scenario, mib).await else { return };
+                let pids = cluster.pids();
+                for round in 1..=rounds + 1 {
+                    cluster.create_bucket(1, &format!("round-{round}"), "").await;
+                }
+                let (writers, tasks) = Writers::start(cluster.urls(&[1, 2, 3]));
+                for round in 1..=rounds {
+                    writers.until_full().await;
+                    let stored: Vec<u64> = {
+                        *writers.round.write().await += 1;
+                        let stored = writers.stored.lock().await;
+                        stored
+                            .iter()
+                            .filter(|(of, _)| *of == round)
+                            .map(|(_, serial)| *serial)
+                            .collect()
+                    };
+                    scenario.phase(&format!("round {round}: full with {} keys", stored.len()));
+                    let some: BTreeSet<_> =
+                        stored.iter().take(KEPT).map(|serial| (round, *serial)).collect();
+                    for id in 1..=3 {
+                        assert_eq!(
+                            lost(&cluster, id, &some).await,
+                            0,
+                            "a full node {id} answers reads"
+                        );
+                    }
+                    // The whole bucket, or its keys one by one or many at a time.
+                    let how = round % 3;
+                    let deleted =
+                        if how == 0 { &stored[..] } else { &stored[KEPT.min(stored.len())..] };
+                    {
+                        let mut all = writers.stored.lock().await;
+                        all.retain(|(of, serial)| *of != round || !deleted.contains(serial));
+                    }
+                    if how == 0 {
+                        let bucket =
+                            cluster.at(1, &format!("/round-{round}/?confirm=round-{round}"));
+                        cluster.http.call("DELETE", bucket).must(PATIENCE).await;
+                    } else {
+                        delete(&cluster, round, deleted, how == 1).await;
+                    }
+                    let took = writers.until_taken().await;
+                    scenario
+                        .figure("writes came back after", format!("{:.1} s", took.as_secs_f64()));
+                    assert_eq!(cluster.pids(), pids);
+                    assert_eq!(cluster.running().len(), 3, "no node ends");
+                }
+                scenario.figure("rounds", rounds);
+                conclude(&scenario, &mut cluster, (writers, tasks)).await;
+            }
+
+            /// Frequent snapshots make it likely that the disk is full during a flush, which stops RocksDB until it resumes.
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn a_follower_recovers_from_a_disk_that_is_briefly_full() {
+                let scenario = Scenario::begin_on_disk("disk-brief");
+                let launch = Launch::of(3)
+                    .snapshot_entries(50)
+                    .keep_entries(200)
+                    .flag("--write-buffer-bytes", MIB);
+                let Some((mut cluster, disks)) = cluster_of(launch, &scenario, 512).await else {
+                    return;
+                };
+                let (leader, pids) = (cluster.leader().await, cluster.pids());
+                let follower = cluster.others(leader)[0];
+                let counter = Counter::create(&cluster, leader, "counted").await;
+                let load = counter.load(cluster.urls(&[leader]), 2).with_think_time(sized(5, 0));
+                for round in 0..6 {
+                    load.more_acked(200, PATIENCE).await;
+                    let filler = disks[&follower].take(0).unwrap();
+                    load.more_acked(100, PATIENCE).await;
+                    tokio::time::sleep(Duration::from_millis(400 * round)).await;
+                    if round == 5 {
+                        until_disk_wait(&cluster, follower, true).await;
+                    }
+                    std::fs::remove_file(filler).unwrap();
+                    let last = cluster.status(leader).await.last_log_index;
+                    wait::until(
+                        "the follower to take snapshots again",
+                        Duration::from_secs(30),
+                        async || {
+                            let status = cluster.try_status(follower).await?;
+                            holds(status.snapshot_index > last, || format!("{status:?}"))
+                        },
+                    )
+                    .await;
+                }
+                until_disk_wait(&cluster, follower, false).await;
+                load.stop().await;
+                cluster.agree().await;
+                assert_eq!((cluster.pids(), cluster.running().len()), (pids, 3), "no node ends");
+            }
+        }
     }
-    until_writable(&old.cluster).await;
-    let last = new.cluster.http.get(new.cluster.at(1, &format!("/large/{}", serial - 1)));
-    assert_eq!(last.expect(200).await.text(), value(serial - 1));
-}
-
-/// A compaction copies the deleted rows that a reader can still see, so a stalled export makes it run out of space.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writes_come_back_after_a_compaction_ran_out_of_space_ci() {
-    let scenario = Scenario::begin_on_disk("disk-compaction");
-    let launch = Launch::of(1).flag("--write-buffer-bytes", reserve(96) / 8);
-    let Some((cluster, disks)) = cluster_of(launch, &scenario, 96).await else { return };
-    // Deleting the bucket revokes any other key, which would end an export that has not stalled yet.
-    fill(&cluster, ADMIN_KEY).await;
-    let socket = TcpSocket::new_v4().unwrap();
-    // A buffer that grows could take the whole export.
-    socket.set_recv_buffer_size(4096).unwrap();
-    let address = cluster.url(1).trim_start_matches("http://").parse().unwrap();
-    let mut export = socket.connect(address).await.unwrap();
-    let request =
-        format!("GET /large/?export HTTP/1.0\r\nauthorization: Bearer {ADMIN_KEY}\r\n\r\n");
-    export.write_all(request.as_bytes()).await.unwrap();
-    let mut status = [0; 12];
-    export.read_exact(&mut status).await.unwrap();
-    assert_eq!(&status, b"HTTP/1.0 200");
-
-    cluster
-        .http
-        .call("DELETE", cluster.at(1, "/large/?confirm=large"))
-        .bearer(ADMIN_KEY)
-        .expect(200)
-        .await;
-    let log = disks[&1].path().join("data/state/db-1/LOG");
-    wait::until("RocksDB to reject a compaction", PATIENCE, async || {
-        let log = std::fs::read_to_string(&log).map_err(|error| error.to_string())?;
-        holds(log.contains("Compaction too large"), || cluster.log_tail(1))
-    })
-    .await;
-    drop(export);
-    until_writable(&cluster).await;
-    cluster.until_logged(1, "the space of deleted rows is not free yet").await;
 }

@@ -13,26 +13,6 @@ use cluster_tests::transcript::{Step, Transcript};
 /// The variables that a guide can leave in the reader's shell.
 const GUIDE_EXPORT: &str = "export KVDB_URL=localhost:7411 KVDB_KEY=S KVDB_ADMIN_KEY=admin";
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn transcripts_are_true_solo() {
-    let pages: Vec<_> = ["README.md", "docs"].into_iter().flat_map(pages_with_commands).collect();
-    assert!(pages.len() > 15, "only {} pages have commands", pages.len());
-    run_pages(Scenario::begin("docs"), &pages, None).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn transcripts_are_true_after_another_guide_solo() {
-    let guide = fs::read_to_string(Scenario::checkout().join("docs/guides/backup.md")).unwrap();
-    assert!(guide.contains(GUIDE_EXPORT), "the guide exports other variables");
-    // Only `kvdb` reads the variables. The test above covers the pages that set the same key.
-    let mut pages = pages_with_commands("docs");
-    pages.retain(|page| page.text.contains("\n$ kvdb ") && !page.text.contains(" KVDB_KEY=S"));
-    // This page uses no bucket, and shows the health of a cluster that has run for a while.
-    pages.retain(|page| page.path != "docs/guides/monitoring.md");
-    assert!(!pages.is_empty(), "no page is left to check");
-    run_pages(Scenario::begin("docs-after-guide"), &pages, Some(GUIDE_EXPORT)).await;
-}
-
 fn pages_with_commands(under: &str) -> Vec<tidy::Source> {
     let pages = tidy::read(&Scenario::checkout(), under, &[".md"]);
     pages.into_iter().filter(|page| page.text.contains("\n$ ")).collect()
@@ -167,4 +147,29 @@ fn the_page_of_options_is_up_to_date() {
     assert!(page.as_bytes() == generated.stdout, "run `make reference`");
     let template = fs::read_to_string(Scenario::checkout().join("deploy/kvdb.toml")).unwrap();
     assert_eq!(page.matches("\n| `").count(), template.matches("\n# Environment: ").count());
+}
+
+mod alone {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn transcripts_are_true() {
+        let pages: Vec<_> =
+            ["README.md", "docs"].into_iter().flat_map(pages_with_commands).collect();
+        assert!(pages.len() > 15, "only {} pages have commands", pages.len());
+        run_pages(Scenario::begin("docs"), &pages, None).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn transcripts_are_true_after_another_guide() {
+        let guide = fs::read_to_string(Scenario::checkout().join("docs/guides/backup.md")).unwrap();
+        assert!(guide.contains(GUIDE_EXPORT), "the guide exports other variables");
+        // Only `kvdb` reads the variables. The test above covers the pages that set the same key.
+        let mut pages = pages_with_commands("docs");
+        pages.retain(|page| page.text.contains("\n$ kvdb ") && !page.text.contains(" KVDB_KEY=S"));
+        // This page uses no bucket, and shows the health of a cluster that has run for a while.
+        pages.retain(|page| page.path != "docs/guides/monitoring.md");
+        assert!(!pages.is_empty(), "no page is left to check");
+        run_pages(Scenario::begin("docs-after-guide"), &pages, Some(GUIDE_EXPORT)).await;
+    }
 }

@@ -29,36 +29,6 @@ fn put(round: usize) -> impl Fn(u64) -> Request + Send + Sync + 'static {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_killed_at_once_keep_what_was_acknowledged_sized() {
-    let scenario = Scenario::begin("durability");
-    scenario.phase("start three nodes");
-    let mut cluster = Launch::of(3).start(&scenario).await;
-    cluster.create_bucket(1, "unique", "").await;
-    let all = cluster.ids();
-    let (mut acked, mut unknown) = (BTreeMap::new(), BTreeMap::new());
-    for round in 1..=sized(2, 3) {
-        scenario.phase(&format!("round {round}: unique keys, then kill -9 of all three"));
-        let load = Load::start(cluster.urls(&all), CLIENTS, i64::MAX, put(round));
-        load.more_acked(sized(500, 1500), Duration::from_secs(60)).await;
-        cluster.kill_all(&all);
-        let account = load.stop().await;
-        scenario.figure("acknowledged", account.acked.len());
-        scenario.figure("unknown", account.unknown.len());
-        let pair = |serial: u64| (key(round, serial), value(round, serial));
-        acked.extend(account.acked.iter().map(|(serial, _)| pair(*serial)));
-        unknown.extend(account.unknown.iter().map(|serial| pair(*serial)));
-
-        scenario.phase("restart, and read on every node");
-        all.iter().for_each(|id| cluster.restart(*id));
-        cluster.ready().await;
-        for id in &all {
-            check_keys(&cluster, *id, &acked, &unknown).await;
-        }
-        cluster.agree().await;
-    }
-}
-
 /// A log cut between two records looks like a log that was never written further. With such a voter, a node
 /// that lags and a leader that dies, a majority would miss acknowledged writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -157,5 +127,39 @@ async fn all_pairs(cluster: &Cluster, id: u64) -> BTreeMap<String, String> {
             return found;
         }
         found.extend(pairs);
+    }
+}
+
+mod sized {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn all_killed_at_once_keep_what_was_acknowledged() {
+        let scenario = Scenario::begin("durability");
+        scenario.phase("start three nodes");
+        let mut cluster = Launch::of(3).start(&scenario).await;
+        cluster.create_bucket(1, "unique", "").await;
+        let all = cluster.ids();
+        let (mut acked, mut unknown) = (BTreeMap::new(), BTreeMap::new());
+        for round in 1..=sized(2, 3) {
+            scenario.phase(&format!("round {round}: unique keys, then kill -9 of all three"));
+            let load = Load::start(cluster.urls(&all), CLIENTS, i64::MAX, put(round));
+            load.more_acked(sized(500, 1500), Duration::from_secs(60)).await;
+            cluster.kill_all(&all);
+            let account = load.stop().await;
+            scenario.figure("acknowledged", account.acked.len());
+            scenario.figure("unknown", account.unknown.len());
+            let pair = |serial: u64| (key(round, serial), value(round, serial));
+            acked.extend(account.acked.iter().map(|(serial, _)| pair(*serial)));
+            unknown.extend(account.unknown.iter().map(|serial| pair(*serial)));
+
+            scenario.phase("restart, and read on every node");
+            all.iter().for_each(|id| cluster.restart(*id));
+            cluster.ready().await;
+            for id in &all {
+                check_keys(&cluster, *id, &acked, &unknown).await;
+            }
+            cluster.agree().await;
+        }
     }
 }

@@ -136,42 +136,6 @@ impl Shared {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_thousand_increments_are_a_thousand_whoever_dies_sized_heavy() {
-    let scenario = Scenario::begin("exactly-once");
-    let seed = std::env::var("SEED").map_or(SEED, |seed| seed.parse().unwrap());
-    let mut rng = fastrand::Rng::with_seed(seed);
-    scenario.phase("start three nodes");
-    let mut cluster = Launch::of(3).start(&scenario).await;
-    let leader = cluster.leader().await;
-    cluster.create_bucket(leader, "once", "secret_key=owner&write_key=writer").await;
-    cluster.put_script_as(leader, "once", "add", ADD, Some("owner")).await;
-
-    let moments = moments(&mut rng);
-    scenario.phase(&format!("1,000 increments; seed {seed}, leaders are killed after {moments:?}"));
-    let answered = run(&scenario, &mut cluster, &moments, &mut rng).await;
-    check_sums(&scenario, &cluster, &answered).await;
-
-    scenario.phase("calls once more, by another node");
-    for call in answered.iter().step_by(sized(11, 1)) {
-        let node = (call.node + 1) % cluster.ids().len();
-        retry(&cluster, *cluster.ids().get(node).unwrap(), call).await;
-    }
-    check_count(&cluster).await;
-
-    scenario.phase("kill -9 of all nodes; the answers are still there");
-    let all = cluster.ids();
-    cluster.kill_all(&all);
-    all.iter().for_each(|id| cluster.restart(*id));
-    cluster.ready().await;
-    for call in answered.iter().step_by(sized(29, 7)) {
-        let id = rng.choice(&all).unwrap();
-        retry(&cluster, *id, call).await;
-    }
-    check_count(&cluster).await;
-    cluster.agree().await;
-}
-
 /// The numbers of answers after which a leader is killed.
 fn moments(rng: &mut fastrand::Rng) -> Vec<u64> {
     let mut moments = BTreeSet::new();
@@ -271,4 +235,50 @@ async fn retry(cluster: &Cluster, id: u64, call: &Answered) {
     let reply = reply.unwrap_or_else(|failure| panic!("{}", failure.reason));
     assert_eq!(Response::of(&reply), call.response, "call {} once more, on node {id}", call.serial);
     assert!(is_replayed(&reply), "call {} once more, on node {id}: {reply}", call.serial);
+}
+
+mod ci {
+    use super::*;
+
+    mod sized {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn a_thousand_increments_are_a_thousand_whoever_dies() {
+            let scenario = Scenario::begin("exactly-once");
+            let seed = std::env::var("SEED").map_or(SEED, |seed| seed.parse().unwrap());
+            let mut rng = fastrand::Rng::with_seed(seed);
+            scenario.phase("start three nodes");
+            let mut cluster = Launch::of(3).start(&scenario).await;
+            let leader = cluster.leader().await;
+            cluster.create_bucket(leader, "once", "secret_key=owner&write_key=writer").await;
+            cluster.put_script_as(leader, "once", "add", ADD, Some("owner")).await;
+
+            let moments = moments(&mut rng);
+            scenario.phase(&format!(
+                "1,000 increments; seed {seed}, leaders are killed after {moments:?}"
+            ));
+            let answered = run(&scenario, &mut cluster, &moments, &mut rng).await;
+            check_sums(&scenario, &cluster, &answered).await;
+
+            scenario.phase("calls once more, by another node");
+            for call in answered.iter().step_by(sized(11, 1)) {
+                let node = (call.node + 1) % cluster.ids().len();
+                retry(&cluster, *cluster.ids().get(node).unwrap(), call).await;
+            }
+            check_count(&cluster).await;
+
+            scenario.phase("kill -9 of all nodes; the answers are still there");
+            let all = cluster.ids();
+            cluster.kill_all(&all);
+            all.iter().for_each(|id| cluster.restart(*id));
+            cluster.ready().await;
+            for call in answered.iter().step_by(sized(29, 7)) {
+                let id = rng.choice(&all).unwrap();
+                retry(&cluster, *id, call).await;
+            }
+            check_count(&cluster).await;
+            cluster.agree().await;
+        }
+    }
 }

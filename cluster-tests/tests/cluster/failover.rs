@@ -22,14 +22,6 @@ async fn killed_leader_loses_nothing_and_doubles_nothing() {
     kill_leader(&Scenario::begin("failover")).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn killed_leader_is_replaced_at_once_timed() {
-    let scenario = Scenario::begin("failover-outage");
-    let outage = kill_leader(&scenario).await;
-    let limit = KILLED_OUTAGE_MAX;
-    assert!(outage < limit, "no new leader served within {limit:?}, but after {outage:?}");
-}
-
 /// Kills the leader under load and checks the counter. Returns the time until a new leader served.
 async fn kill_leader(scenario: &Scenario) -> Duration {
     scenario.phase("start three nodes");
@@ -68,41 +60,6 @@ async fn kill_leader(scenario: &Scenario) -> Duration {
     outage
 }
 
-/// A leader that stands still keeps its connections. Calls that a follower had handed to it, and reads that
-/// wait for its answer, must not hang until they time out once another node leads.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nobody_waits_for_a_leader_that_another_has_followed_timed() {
-    let scenario = Scenario::begin("superseded");
-    scenario.phase("start three nodes");
-    let mut cluster = Launch::of(3).start(&scenario).await;
-    let old = cluster.leader().await;
-    let follower = *cluster.others(old).first().unwrap();
-    cluster.create_bucket(old, "superseded", "").await;
-    cluster.http.put(cluster.at(follower, "/superseded/k"), "1").expect(200).await;
-
-    scenario.phase("the leader stands still under a read and a write by way of a follower");
-    cluster.pause(old);
-    let paused = Instant::now();
-    let write = cluster.http.put(cluster.at(follower, "/superseded/k"), "2");
-    let read = cluster.http.get(cluster.at(follower, "/superseded/k"));
-    let timed = async |call: Call| {
-        let outcome = call.timeout(Duration::from_secs(20)).outcome().await;
-        (outcome, paused.elapsed())
-    };
-    let ((write, write_took), (read, read_took)) = tokio::join!(timed(write), timed(read));
-    scenario.figure("the write was answered after", format!("{write_took:.2?}: {write:?}"));
-    scenario.figure("the read was answered after", format!("{read_took:.2?}"));
-    cluster.resume(old);
-
-    scenario.phase("both were answered once another led");
-    assert!(matches!(write, Outcome::Unknown(_)), "it was handed to the old leader: {write:?}");
-    assert!(matches!(read, Outcome::Done(_)), "the new leader can tell: {read:?}");
-    assert!(write_took < OUTAGE_MAX + Duration::from_millis(500), "{write_took:?}");
-    assert!(read_took < OUTAGE_MAX, "{read_took:?}");
-    cluster.ready().await;
-    cluster.agree().await;
-}
-
 /// Waits until a call that writes, begun after the kill, is acknowledged.
 async fn until_served(cluster: &Cluster, survivors: &[u64]) {
     let mut turn = survivors.iter().cycle();
@@ -120,37 +77,96 @@ async fn until_served(cluster: &Cluster, survivors: &[u64]) {
 /// Seconds for which a stopping node still serves.
 const DRAIN_SECONDS: u64 = 2;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_stops_still_serves_those_who_have_not_noticed_timed() {
-    let scenario = Scenario::begin("drain");
-    let mut cluster = Launch::of(3).flag("--drain-seconds", DRAIN_SECONDS).start(&scenario).await;
-    let old = cluster.leader().await;
-    cluster.create_bucket(old, "b", "").await;
-    let kept = cluster.http.put(cluster.at(old, "/b/k"), "before").expect(200).await;
-    assert!(!kept.headers.contains_key("connection"), "{kept}");
+mod ci {
+    use super::*;
 
-    scenario.phase("stop the leader");
-    cluster.process(old).signal(Signal::SIGTERM);
-    let signalled = Instant::now();
-    wait::until("/readyz of 503", Duration::from_secs(1), async || {
-        match cluster.try_node_ready(old).await {
-            Ok(()) => Err("it is ready".to_owned()),
-            Err(reason) if reason.contains("503") => Ok(()),
-            Err(reason) => Err(reason),
+    mod alone {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn killed_leader_is_replaced_at_once() {
+            let scenario = Scenario::begin("failover-outage");
+            let outage = kill_leader(&scenario).await;
+            let limit = KILLED_OUTAGE_MAX;
+            assert!(outage < limit, "no new leader served within {limit:?}, but after {outage:?}");
         }
-    })
-    .await;
-    let mut written = 0;
-    while signalled.elapsed() < Duration::from_secs(DRAIN_SECONDS) * 3 / 4 {
-        let put = cluster.http.put(cluster.at(old, "/b/k"), written.to_string()).expect(200).await;
-        assert_eq!(put.headers["connection"], "close", "{put}");
-        written += 1;
+
+        /// A leader that stands still keeps its connections. Calls that a follower had handed to it, and reads that
+        /// wait for its answer, must not hang until they time out once another node leads.
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn nobody_waits_for_a_leader_that_another_has_followed() {
+            let scenario = Scenario::begin("superseded");
+            scenario.phase("start three nodes");
+            let mut cluster = Launch::of(3).start(&scenario).await;
+            let old = cluster.leader().await;
+            let follower = *cluster.others(old).first().unwrap();
+            cluster.create_bucket(old, "superseded", "").await;
+            cluster.http.put(cluster.at(follower, "/superseded/k"), "1").expect(200).await;
+
+            scenario.phase("the leader stands still under a read and a write by way of a follower");
+            cluster.pause(old);
+            let paused = Instant::now();
+            let write = cluster.http.put(cluster.at(follower, "/superseded/k"), "2");
+            let read = cluster.http.get(cluster.at(follower, "/superseded/k"));
+            let timed = async |call: Call| {
+                let outcome = call.timeout(Duration::from_secs(20)).outcome().await;
+                (outcome, paused.elapsed())
+            };
+            let ((write, write_took), (read, read_took)) = tokio::join!(timed(write), timed(read));
+            scenario.figure("the write was answered after", format!("{write_took:.2?}: {write:?}"));
+            scenario.figure("the read was answered after", format!("{read_took:.2?}"));
+            cluster.resume(old);
+
+            scenario.phase("both were answered once another led");
+            assert!(
+                matches!(write, Outcome::Unknown(_)),
+                "it was handed to the old leader: {write:?}"
+            );
+            assert!(matches!(read, Outcome::Done(_)), "the new leader can tell: {read:?}");
+            assert!(write_took < OUTAGE_MAX + Duration::from_millis(500), "{write_took:?}");
+            assert!(read_took < OUTAGE_MAX, "{read_took:?}");
+            cluster.ready().await;
+            cluster.agree().await;
+        }
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn a_node_that_stops_still_serves_those_who_have_not_noticed() {
+            let scenario = Scenario::begin("drain");
+            let mut cluster =
+                Launch::of(3).flag("--drain-seconds", DRAIN_SECONDS).start(&scenario).await;
+            let old = cluster.leader().await;
+            cluster.create_bucket(old, "b", "").await;
+            let kept = cluster.http.put(cluster.at(old, "/b/k"), "before").expect(200).await;
+            assert!(!kept.headers.contains_key("connection"), "{kept}");
+
+            scenario.phase("stop the leader");
+            cluster.process(old).signal(Signal::SIGTERM);
+            let signalled = Instant::now();
+            wait::until("/readyz of 503", Duration::from_secs(1), async || {
+                match cluster.try_node_ready(old).await {
+                    Ok(()) => Err("it is ready".to_owned()),
+                    Err(reason) if reason.contains("503") => Ok(()),
+                    Err(reason) => Err(reason),
+                }
+            })
+            .await;
+            let mut written = 0;
+            while signalled.elapsed() < Duration::from_secs(DRAIN_SECONDS) * 3 / 4 {
+                let put = cluster
+                    .http
+                    .put(cluster.at(old, "/b/k"), written.to_string())
+                    .expect(200)
+                    .await;
+                assert_eq!(put.headers["connection"], "close", "{put}");
+                written += 1;
+            }
+            scenario.figure("writes through the stopping node", written);
+            assert!(written > 10);
+            let status = cluster.process(old).exited(Duration::from_secs(10)).await;
+            assert!(status.success() && signalled.elapsed() >= Duration::from_secs(DRAIN_SECONDS));
+            let new = cluster.leader().await;
+            let value = cluster.http.get(cluster.at(new, "/b/k")).expect(200).await.text();
+            assert_eq!(value, (written - 1).to_string());
+        }
     }
-    scenario.figure("writes through the stopping node", written);
-    assert!(written > 10);
-    let status = cluster.process(old).exited(Duration::from_secs(10)).await;
-    assert!(status.success() && signalled.elapsed() >= Duration::from_secs(DRAIN_SECONDS));
-    let new = cluster.leader().await;
-    let value = cluster.http.get(cluster.at(new, "/b/k")).expect(200).await.text();
-    assert_eq!(value, (written - 1).to_string());
 }

@@ -8,27 +8,6 @@ use cluster_tests::launch::Launch;
 use cluster_tests::process;
 use cluster_tests::scenario::Scenario;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_history_of_a_prefix_does_not_wait_for_the_idle_marker_timed() {
-    const IDLE_MARKER: Duration = Duration::from_secs(10);
-    let scenario = Scenario::begin("history-of-a-prefix");
-    let mut cluster = Launch::of(1).start(&scenario).await;
-    let node = cluster.leader().await;
-    cluster.create_bucket(node, "history", "").await;
-    for key in ["apples", "pears"] {
-        cluster.http.put(cluster.at(node, &format!("/history/{key}")), "3").expect(200).await;
-    }
-    let started = Instant::now();
-    let output = cluster.cli(node, &["bucket", "history", "history", "apples"]);
-    assert!(output.success && output.stdout.ends_with("  set apples=3\n"), "{output:?}");
-    assert!(started.elapsed() < IDLE_MARKER);
-    assert_eq!(output.stderr, "");
-
-    let output = cluster.cli(node, &["bucket", "history", "history", "apples", "--last", "1"]);
-    assert!(output.success && output.stdout.is_empty(), "{output:?}");
-    assert!(output.stderr.contains("none of the last 1 writes changed a key"), "{output:?}");
-}
-
 #[test]
 fn a_history_that_ends_early_is_an_error() {
     const KVDB: &str = "x-kvdb-revision: 9\r\naccess-control-expose-headers: *";
@@ -48,5 +27,42 @@ fn a_history_that_ends_early_is_an_error() {
         let output = command.args(["bucket", "history", "b", "--url", &url]).output().unwrap();
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success() && error.contains("history is incomplete"), "{error}");
+    }
+}
+
+mod ci {
+    use super::*;
+
+    mod alone {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn the_history_of_a_prefix_does_not_wait_for_the_idle_marker() {
+            const IDLE_MARKER: Duration = Duration::from_secs(10);
+            let scenario = Scenario::begin("history-of-a-prefix");
+            let mut cluster = Launch::of(1).start(&scenario).await;
+            let node = cluster.leader().await;
+            cluster.create_bucket(node, "history", "").await;
+            for key in ["apples", "pears"] {
+                cluster
+                    .http
+                    .put(cluster.at(node, &format!("/history/{key}")), "3")
+                    .expect(200)
+                    .await;
+            }
+            let started = Instant::now();
+            let output = cluster.cli(node, &["bucket", "history", "history", "apples"]);
+            assert!(output.success && output.stdout.ends_with("  set apples=3\n"), "{output:?}");
+            assert!(started.elapsed() < IDLE_MARKER);
+            assert_eq!(output.stderr, "");
+
+            let output =
+                cluster.cli(node, &["bucket", "history", "history", "apples", "--last", "1"]);
+            assert!(output.success && output.stdout.is_empty(), "{output:?}");
+            assert!(
+                output.stderr.contains("none of the last 1 writes changed a key"),
+                "{output:?}"
+            );
+        }
     }
 }

@@ -19,28 +19,6 @@ const ELSEWHERE: [&str; 10] = [
     "revision_gone",
 ];
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_node_responds_as_the_contract_says_solo() {
-    let scenario = Scenario::begin("edge");
-    scenario.phase("start three nodes");
-    // With the default fuel, an endless script gets 503 on a busy machine before it reaches its limit.
-    let mut cluster = Launch::of(3).flag("--script-fuel", 1_000_000).start(&scenario).await;
-    let Findings { failures, error_codes } =
-        sessions::run_folder(&scenario, &mut cluster, &crate::contract::path("edge")).await;
-    scenario.phase("a bucket without a name gets one that cannot be guessed");
-    for id in cluster.ids() {
-        check_drawn_name(&cluster, id).await;
-    }
-    for id in cluster.ids() {
-        check_longest_transaction(&cluster, id).await;
-    }
-    assert!(failures.is_empty(), "\n{}", failures.join("\n"));
-    let unmet: Vec<_> =
-        documented_codes().into_iter().filter(|code| !error_codes.contains(code)).collect();
-    assert_eq!(unmet, ELSEWHERE, "errors that no session has as JSON");
-    cluster.agree().await;
-}
-
 /// The codes in the table of errors of the HTTP reference, sorted.
 fn documented_codes() -> Vec<String> {
     let path = Scenario::checkout().join("docs/reference/http.md");
@@ -84,4 +62,30 @@ async fn check_drawn_name(cluster: &Cluster, id: u64) {
     let json = cluster.http.post(cluster.at(id, "/"), "").header("accept", "application/json");
     let name = json.expect(201).await.json().get("id").and_then(|id| id.as_str()).map(str::len);
     assert_eq!(name, Some(22));
+}
+
+mod alone {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn every_node_responds_as_the_contract_says() {
+        let scenario = Scenario::begin("edge");
+        scenario.phase("start three nodes");
+        // With the default fuel, an endless script gets 503 on a busy machine before it reaches its limit.
+        let mut cluster = Launch::of(3).flag("--script-fuel", 1_000_000).start(&scenario).await;
+        let Findings { failures, error_codes } =
+            sessions::run_folder(&scenario, &mut cluster, &crate::contract::path("edge")).await;
+        scenario.phase("a bucket without a name gets one that cannot be guessed");
+        for id in cluster.ids() {
+            check_drawn_name(&cluster, id).await;
+        }
+        for id in cluster.ids() {
+            check_longest_transaction(&cluster, id).await;
+        }
+        assert!(failures.is_empty(), "\n{}", failures.join("\n"));
+        let unmet: Vec<_> =
+            documented_codes().into_iter().filter(|code| !error_codes.contains(code)).collect();
+        assert_eq!(unmet, ELSEWHERE, "errors that no session has as JSON");
+        cluster.agree().await;
+    }
 }

@@ -239,79 +239,6 @@ async fn restart_and_resync(scenario: &Scenario, cluster: &mut Cluster, node: u6
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn replicas_that_differ_show_in_health_whether_idle_or_busy_ci() {
-    for is_busy in [false, true] {
-        let scenario = Scenario::begin("replicas-differ");
-        let mut cluster = Launch::of(3).start(&scenario).await;
-        cluster.create_bucket(1, BUCKET, "").await;
-        let put = |cluster: &Cluster, key: &str| {
-            cluster.http.put(cluster.at(1, &format!("/{BUCKET}/{key}")), key).must(PATIENCE)
-        };
-        put(&cluster, "apples").await;
-        put(&cluster, "pears").await;
-        cluster.agree().await;
-        cluster.stop(3).await;
-        change_a_row(cluster.data(3), true);
-        cluster.restart(3);
-        until("the verdict", 2 * PATIENCE, async || {
-            if is_busy {
-                put(&cluster, "plums").await;
-            }
-            let status = cluster.http.get(cluster.at(1, "/-/cluster")).expect(200).await.text();
-            holds(status.contains("replicas_differ") && status.contains("degraded"), || status)
-        })
-        .await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_changed_row_is_found_and_mended_sized_heavy() {
-    let scenario = Scenario::begin("changed-row");
-    let mut cluster = Launch::of(3).start(&scenario).await;
-    let leader = cluster.leader().await;
-    cluster.create_bucket(leader, BUCKET, "").await;
-    for (key, value) in [("apples", "5"), ("pears", "7")] {
-        cluster.http.put(cluster.at(leader, &format!("/{BUCKET}/{key}")), value).expect(200).await;
-    }
-    cluster.put_script(leader, BUCKET, "count", "kvdb.set('count', kvdb.var.number)").await;
-
-    let follower = cluster.others(leader).pop().unwrap();
-    corrupt_and_resync(&scenario, &mut cluster, follower, false).await;
-    // Its totals match its rows: only the comparison with others shows it.
-    let leader = cluster.leader().await;
-    corrupt_and_resync(&scenario, &mut cluster, leader, true).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_confirmation_of_a_base_waits_for_a_leader_heavy() {
-    const REJECTED: &str = r#"kvdb_http_requests_total{route="backup",method="GET",status="503"}"#;
-    let scenario = Scenario::begin("base-without-leader");
-    let mut cluster = Launch::of(3).start(&scenario).await;
-    let (leader, node) = (cluster.leader().await, cluster.followers().await[0]);
-    cluster.create_bucket(leader, BUCKET, "").await;
-    let value: Vec<u8> = std::iter::repeat_with(|| fastrand::u8(..)).take(50_000).collect();
-    cluster.http.put(cluster.at(leader, &format!("/{BUCKET}/key")), value).expect(200).await;
-
-    // The rate limit makes the command pause for five seconds after its only part.
-    let store = scenario.dir().join("backup");
-    let backup = begin_backup(&cluster, node, &store, "10000").await;
-    let others = cluster.others(node);
-    cluster.kill_all(&others);
-    until("a periodic copy of the log, the confirmation and its retry", PATIENCE, async || {
-        let rejected = cluster.metric(node, REJECTED).await;
-        holds(rejected >= Some(3), || format!("{rejected:?} were rejected"))
-    })
-    .await;
-    for other in others {
-        cluster.restart(other);
-    }
-    let output = backup.wait_with_output().unwrap();
-    assert!(output.status.success(), "{output:?}");
-    let verified = cluster.cli(node, &["backup", "verify", store.to_str().unwrap()]);
-    assert!(verified.success, "{verified:?}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn another_node_sends_the_log_after_a_confirmed_base() {
     let scenario = Scenario::begin("log-after-base");
     let mut cluster = Launch::of(3).start(&scenario).await;
@@ -338,4 +265,97 @@ async fn another_node_sends_the_log_after_a_confirmed_base() {
     assert!(output.status.success(), "{output:?}");
     let verified = cluster.cli(leader, &["backup", "verify", store.to_str().unwrap()]);
     assert!(verified.success, "{verified:?}");
+}
+
+mod ci {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_confirmation_of_a_base_waits_for_a_leader() {
+        const REJECTED: &str =
+            r#"kvdb_http_requests_total{route="backup",method="GET",status="503"}"#;
+        let scenario = Scenario::begin("base-without-leader");
+        let mut cluster = Launch::of(3).start(&scenario).await;
+        let (leader, node) = (cluster.leader().await, cluster.followers().await[0]);
+        cluster.create_bucket(leader, BUCKET, "").await;
+        let value: Vec<u8> = std::iter::repeat_with(|| fastrand::u8(..)).take(50_000).collect();
+        cluster.http.put(cluster.at(leader, &format!("/{BUCKET}/key")), value).expect(200).await;
+
+        // The rate limit makes the command pause for five seconds after its only part.
+        let store = scenario.dir().join("backup");
+        let backup = begin_backup(&cluster, node, &store, "10000").await;
+        let others = cluster.others(node);
+        cluster.kill_all(&others);
+        until("a periodic copy of the log, the confirmation and its retry", PATIENCE, async || {
+            let rejected = cluster.metric(node, REJECTED).await;
+            holds(rejected >= Some(3), || format!("{rejected:?} were rejected"))
+        })
+        .await;
+        for other in others {
+            cluster.restart(other);
+        }
+        let output = backup.wait_with_output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let verified = cluster.cli(node, &["backup", "verify", store.to_str().unwrap()]);
+        assert!(verified.success, "{verified:?}");
+    }
+
+    mod sized {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread")]
+        async fn a_changed_row_is_found_and_mended() {
+            let scenario = Scenario::begin("changed-row");
+            let mut cluster = Launch::of(3).start(&scenario).await;
+            let leader = cluster.leader().await;
+            cluster.create_bucket(leader, BUCKET, "").await;
+            for (key, value) in [("apples", "5"), ("pears", "7")] {
+                cluster
+                    .http
+                    .put(cluster.at(leader, &format!("/{BUCKET}/{key}")), value)
+                    .expect(200)
+                    .await;
+            }
+            cluster.put_script(leader, BUCKET, "count", "kvdb.set('count', kvdb.var.number)").await;
+
+            let follower = cluster.others(leader).pop().unwrap();
+            corrupt_and_resync(&scenario, &mut cluster, follower, false).await;
+            // Its totals match its rows: only the comparison with others shows it.
+            let leader = cluster.leader().await;
+            corrupt_and_resync(&scenario, &mut cluster, leader, true).await;
+        }
+    }
+
+    mod default_timing {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread")]
+        async fn replicas_that_differ_show_in_health_whether_idle_or_busy() {
+            for is_busy in [false, true] {
+                let scenario = Scenario::begin("replicas-differ");
+                let mut cluster = Launch::of(3).start(&scenario).await;
+                cluster.create_bucket(1, BUCKET, "").await;
+                let put = |cluster: &Cluster, key: &str| {
+                    cluster.http.put(cluster.at(1, &format!("/{BUCKET}/{key}")), key).must(PATIENCE)
+                };
+                put(&cluster, "apples").await;
+                put(&cluster, "pears").await;
+                cluster.agree().await;
+                cluster.stop(3).await;
+                change_a_row(cluster.data(3), true);
+                cluster.restart(3);
+                until("the verdict", 2 * PATIENCE, async || {
+                    if is_busy {
+                        put(&cluster, "plums").await;
+                    }
+                    let status =
+                        cluster.http.get(cluster.at(1, "/-/cluster")).expect(200).await.text();
+                    holds(status.contains("replicas_differ") && status.contains("degraded"), || {
+                        status
+                    })
+                })
+                .await;
+            }
+        }
+    }
 }

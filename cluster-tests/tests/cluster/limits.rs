@@ -47,48 +47,6 @@ const SCRIPT_TIME_MS: u64 = 600;
 /// Maximum time of a write to another bucket meanwhile.
 const OTHERS_MAX: Duration = Duration::from_millis(500);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn hostile_scripts_are_stopped_and_disturb_nobody_timed() {
-    let scenario = Scenario::begin("limits");
-    scenario.phase("start three nodes");
-    let mut cluster = Launch::of(3).flag("--script-time-ms", SCRIPT_TIME_MS).start(&scenario).await;
-    let leader = cluster.leader().await;
-    let follower = cluster.followers().await.into_iter().next().unwrap();
-    cluster.create_bucket(leader, "quiet", "").await;
-    for bucket in BUCKETS {
-        cluster.create_bucket(leader, bucket, "").await;
-        for hostile in HOSTILE {
-            cluster.put_script(leader, bucket, hostile.name, hostile.source).await;
-        }
-    }
-    let before = cluster.status(leader).await;
-    let digest = cluster.try_digest(leader).await.unwrap();
-
-    scenario.phase("a quiet bucket is written to all the while");
-    let stop = Arc::new(AtomicBool::new(false));
-    let quiet = tokio::spawn(write_quietly(cluster.url(leader).to_owned(), Arc::clone(&stop)));
-    for hostile in HOSTILE {
-        scenario.phase(&format!("{CALLS} calls of `{}`", hostile.name));
-        call_hostile(&cluster, &[leader, follower], hostile).await;
-    }
-    stop.store(true, Ordering::Relaxed);
-    let latencies = quiet.await.unwrap();
-
-    scenario.phase("nothing was written, nobody was disturbed");
-    let now = cluster.try_digest(leader).await.unwrap();
-    for bucket in BUCKETS {
-        cluster.http.get(cluster.at(leader, &format!("/{bucket}/mark"))).expect(404).await;
-        assert_eq!(now.bucket(bucket), digest.bucket(bucket), "a stopped script left something");
-    }
-    let slowest = latencies.iter().max().unwrap();
-    scenario.figure("writes to the quiet bucket", latencies.len());
-    scenario.figure("the slowest of them", format!("{slowest:.1?}"));
-    assert!(*slowest < OTHERS_MAX, "a write to another bucket took {slowest:?}");
-    let after = cluster.status(leader).await;
-    assert_eq!((after.term, after.leader), (before.term, before.leader), "an election");
-    cluster.agree().await;
-}
-
 async fn call_hostile(cluster: &Cluster, nodes: &[u64], hostile: &Hostile) {
     let targets = BUCKETS.iter().flat_map(|bucket| nodes.iter().map(move |id| (bucket, id)));
     let calls: Vec<_> = (targets.cycle().take(CALLS))
@@ -240,4 +198,60 @@ fn systemd_does_not_restart_a_node_with_a_wrong_configuration() {
     let unit = std::fs::read_to_string(Scenario::checkout().join("deploy/kvdb.service")).unwrap();
     let line = format!("RestartPreventExitStatus={code}");
     assert!(code != 0 && unit.lines().any(|known| known == line), "the unit lacks {line}");
+}
+
+mod ci {
+    use super::*;
+
+    mod alone {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn hostile_scripts_are_stopped_and_disturb_nobody() {
+            let scenario = Scenario::begin("limits");
+            scenario.phase("start three nodes");
+            let mut cluster =
+                Launch::of(3).flag("--script-time-ms", SCRIPT_TIME_MS).start(&scenario).await;
+            let leader = cluster.leader().await;
+            let follower = cluster.followers().await.into_iter().next().unwrap();
+            cluster.create_bucket(leader, "quiet", "").await;
+            for bucket in BUCKETS {
+                cluster.create_bucket(leader, bucket, "").await;
+                for hostile in HOSTILE {
+                    cluster.put_script(leader, bucket, hostile.name, hostile.source).await;
+                }
+            }
+            let before = cluster.status(leader).await;
+            let digest = cluster.try_digest(leader).await.unwrap();
+
+            scenario.phase("a quiet bucket is written to all the while");
+            let stop = Arc::new(AtomicBool::new(false));
+            let quiet =
+                tokio::spawn(write_quietly(cluster.url(leader).to_owned(), Arc::clone(&stop)));
+            for hostile in HOSTILE {
+                scenario.phase(&format!("{CALLS} calls of `{}`", hostile.name));
+                call_hostile(&cluster, &[leader, follower], hostile).await;
+            }
+            stop.store(true, Ordering::Relaxed);
+            let latencies = quiet.await.unwrap();
+
+            scenario.phase("nothing was written, nobody was disturbed");
+            let now = cluster.try_digest(leader).await.unwrap();
+            for bucket in BUCKETS {
+                cluster.http.get(cluster.at(leader, &format!("/{bucket}/mark"))).expect(404).await;
+                assert_eq!(
+                    now.bucket(bucket),
+                    digest.bucket(bucket),
+                    "a stopped script left something"
+                );
+            }
+            let slowest = latencies.iter().max().unwrap();
+            scenario.figure("writes to the quiet bucket", latencies.len());
+            scenario.figure("the slowest of them", format!("{slowest:.1?}"));
+            assert!(*slowest < OTHERS_MAX, "a write to another bucket took {slowest:?}");
+            let after = cluster.status(leader).await;
+            assert_eq!((after.term, after.leader), (before.term, before.leader), "an election");
+            cluster.agree().await;
+        }
+    }
 }

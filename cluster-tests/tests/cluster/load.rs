@@ -336,51 +336,64 @@ async fn a_row_whose_key_is_taken_meanwhile_does_not_count_as_loaded() {
     assert!(shop.ok(&format!("{load} --keep-existing")).stdout.contains("1999 unchanged, 1 kept"));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_load_survives_its_own_kill_and_that_of_the_leader_sized_timed() {
-    let mut shop = Shop::start("load-kills", Launch::of(3)).await;
-    let expected: BTreeMap<_, _> =
-        (0..sized(20_000, 60_000)).map(|n| (format!("{n:05}"), format!("value {n}"))).collect();
-    shop.write("a.json", json!(expected).to_string());
-    let mut command = shop.cluster.command(shop.node);
-    command.args(["load", "shop", "--key", "s"]).arg(shop.path("a.json"));
-    let reaches = async |shop: &Shop, key: &str| {
-        let get = async || {
-            holds(
-                shop.request(&format!("GET /shop/{key}"))
-                    .bearer("s")
-                    .send()
-                    .await
-                    .is_ok_and(|reply| reply.status == 200),
-                String::new,
-            )
-        };
-        until(key, TIMEOUT, get).await;
-    };
-    let first = Running::start(&mut command, &shop.path("first.log"));
-    reaches(&shop, "01000").await;
-    drop(first);
-    let written = shop.stored("").await.len();
-    assert!(
-        written < expected.len() - 5000,
-        "the load was too quick to be killed half-way: {written}"
-    );
-    let version = async |shop: &Shop| {
-        shop.request("GET /shop/00000")
-            .bearer("s")
-            .expect(200)
-            .await
-            .header("etag")
-            .unwrap()
-            .to_owned()
-    };
-    let before = version(&shop).await;
+mod ci {
+    use super::*;
 
-    let mut second = Running::start(&mut command, &shop.path("second.log"));
-    reaches(&shop, &format!("{:05}", written + 1000)).await;
-    let leader = shop.cluster.leader().await;
-    shop.cluster.kill(leader);
-    assert!(second.ends().await.success(), "{}", second.output());
-    assert!(shop.stored("").await == expected);
-    assert_eq!(version(&shop).await, before, "a rerun writes no key again");
+    mod alone {
+        use super::*;
+
+        mod sized {
+            use super::*;
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn a_load_survives_its_own_kill_and_that_of_the_leader() {
+                let mut shop = Shop::start("load-kills", Launch::of(3)).await;
+                let expected: BTreeMap<_, _> = (0..sized(20_000, 60_000))
+                    .map(|n| (format!("{n:05}"), format!("value {n}")))
+                    .collect();
+                shop.write("a.json", json!(expected).to_string());
+                let mut command = shop.cluster.command(shop.node);
+                command.args(["load", "shop", "--key", "s"]).arg(shop.path("a.json"));
+                let reaches = async |shop: &Shop, key: &str| {
+                    let get = async || {
+                        holds(
+                            shop.request(&format!("GET /shop/{key}"))
+                                .bearer("s")
+                                .send()
+                                .await
+                                .is_ok_and(|reply| reply.status == 200),
+                            String::new,
+                        )
+                    };
+                    until(key, TIMEOUT, get).await;
+                };
+                let first = Running::start(&mut command, &shop.path("first.log"));
+                reaches(&shop, "01000").await;
+                drop(first);
+                let written = shop.stored("").await.len();
+                assert!(
+                    written < expected.len() - 5000,
+                    "the load was too quick to be killed half-way: {written}"
+                );
+                let version = async |shop: &Shop| {
+                    shop.request("GET /shop/00000")
+                        .bearer("s")
+                        .expect(200)
+                        .await
+                        .header("etag")
+                        .unwrap()
+                        .to_owned()
+                };
+                let before = version(&shop).await;
+
+                let mut second = Running::start(&mut command, &shop.path("second.log"));
+                reaches(&shop, &format!("{:05}", written + 1000)).await;
+                let leader = shop.cluster.leader().await;
+                shop.cluster.kill(leader);
+                assert!(second.ends().await.success(), "{}", second.output());
+                assert!(shop.stored("").await == expected);
+                assert_eq!(version(&shop).await, before, "a rerun writes no key again");
+            }
+        }
+    }
 }

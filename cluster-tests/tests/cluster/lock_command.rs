@@ -212,49 +212,6 @@ async fn the_command_reads_the_terminal_and_gets_one_interrupt() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_command_ends_before_the_next_holder_if_kvdb_is_killed_or_stopped_timed() {
-    let scenario = Scenario::begin("lock-killed");
-    let cluster = node(&scenario).await;
-    for (is_supervisor, signal, code) in [
-        (false, Signal::SIGKILL, None),
-        (false, Signal::SIGSTOP, Some(76)),
-        (true, Signal::SIGKILL, Some(137)),
-    ] {
-        scenario.phase(&format!("{signal}, to the supervisor: {is_supervisor}"));
-        let mut locker = Locker::start(&scenario, cluster.url(1), &["--ttl", "3"], STUBBORN);
-        let [command, daemon] = locker.processes().await;
-        // A process that nobody has reaped yet does not count.
-        let check = format!("! grep -sv ') Z ' /proc/{command}/stat /proc/{daemon}/stat | grep .");
-        let mut next = Locker::start(&scenario, cluster.url(1), &[], &check);
-        until_places(&cluster, 2).await;
-        match is_supervisor {
-            true => kill(Pid::from_raw(locker.read("supervisor").await.parse().unwrap()), signal)
-                .unwrap(),
-            false => locker.signal(signal),
-        }
-        assert_eq!(next.code().await, Some(0));
-        locker.signal(Signal::SIGCONT);
-        assert_eq!(locker.code().await, code);
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_command_ends_within_the_ttl_if_the_cluster_freezes_timed() {
-    let scenario = Scenario::begin("lock-frozen");
-    let mut cluster = node(&scenario).await;
-    let mut locker = Locker::start(&scenario, cluster.url(1), &["--ttl", "3"], STUBBORN);
-    let processes = locker.processes().await;
-    let key = cluster.http.get(cluster.at(1, "/b/")).expect(200).await.text();
-    let place = cluster.http.get(cluster.at(1, &format!("/b/{}", key.trim()))).expect(200).await;
-    let expiry = Duration::from_millis(place.header("x-kvdb-expires-at").unwrap().parse().unwrap());
-    cluster.pause(1);
-    until_gone(&processes).await;
-    assert!(std::time::UNIX_EPOCH.elapsed().unwrap() < expiry);
-    assert_eq!(locker.code().await, Some(76));
-    cluster.resume(1);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_command_ends_if_the_lock_is_deleted() {
     let scenario = Scenario::begin("lock-deleted");
     let cluster = node(&scenario).await;
@@ -278,4 +235,62 @@ async fn a_command_succeeds_once_per_period() {
     }
     assert_eq!(run("1s", "sleep 1").await, Some(0));
     assert_eq!(run("1s", "exit 9").await, Some(9));
+}
+
+mod ci {
+    use super::*;
+
+    mod alone {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn the_command_ends_before_the_next_holder_if_kvdb_is_killed_or_stopped() {
+            let scenario = Scenario::begin("lock-killed");
+            let cluster = node(&scenario).await;
+            for (is_supervisor, signal, code) in [
+                (false, Signal::SIGKILL, None),
+                (false, Signal::SIGSTOP, Some(76)),
+                (true, Signal::SIGKILL, Some(137)),
+            ] {
+                scenario.phase(&format!("{signal}, to the supervisor: {is_supervisor}"));
+                let mut locker =
+                    Locker::start(&scenario, cluster.url(1), &["--ttl", "3"], STUBBORN);
+                let [command, daemon] = locker.processes().await;
+                // A process that nobody has reaped yet does not count.
+                let check =
+                    format!("! grep -sv ') Z ' /proc/{command}/stat /proc/{daemon}/stat | grep .");
+                let mut next = Locker::start(&scenario, cluster.url(1), &[], &check);
+                until_places(&cluster, 2).await;
+                match is_supervisor {
+                    true => kill(
+                        Pid::from_raw(locker.read("supervisor").await.parse().unwrap()),
+                        signal,
+                    )
+                    .unwrap(),
+                    false => locker.signal(signal),
+                }
+                assert_eq!(next.code().await, Some(0));
+                locker.signal(Signal::SIGCONT);
+                assert_eq!(locker.code().await, code);
+            }
+        }
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn the_command_ends_within_the_ttl_if_the_cluster_freezes() {
+            let scenario = Scenario::begin("lock-frozen");
+            let mut cluster = node(&scenario).await;
+            let mut locker = Locker::start(&scenario, cluster.url(1), &["--ttl", "3"], STUBBORN);
+            let processes = locker.processes().await;
+            let key = cluster.http.get(cluster.at(1, "/b/")).expect(200).await.text();
+            let place =
+                cluster.http.get(cluster.at(1, &format!("/b/{}", key.trim()))).expect(200).await;
+            let expiry =
+                Duration::from_millis(place.header("x-kvdb-expires-at").unwrap().parse().unwrap());
+            cluster.pause(1);
+            until_gone(&processes).await;
+            assert!(std::time::UNIX_EPOCH.elapsed().unwrap() < expiry);
+            assert_eq!(locker.code().await, Some(76));
+            cluster.resume(1);
+        }
+    }
 }

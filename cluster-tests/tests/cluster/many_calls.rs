@@ -102,16 +102,6 @@ async fn run(name: &'static str, routing: &str) {
     check(&cluster).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn calls_run_in_order_and_once_where_followers_redirect_sized_heavy() {
-    run("many-calls", "redirect").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn calls_run_in_order_and_once_where_followers_hand_them_on_sized() {
-    run("many-calls-handed-on", "forward").await;
-}
-
 /// A line that is no call is answered in its place, whichever node reads it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wrong_first_line_is_answered_as_a_line_by_every_node() {
@@ -164,44 +154,70 @@ async fn count_until(url: String, http: Http, key: String, end: Instant) -> (u64
     (applied, unknown)
 }
 
-/// `kvdb calls` sends these calls again, also without idempotency keys.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_call_has_run_behind_one_that_found_no_leader_heavy() {
-    let scenario = Scenario::begin("many-calls-no-leader");
-    let mut cluster = Launch::of(3).flag("--script-routing", "forward").start(&scenario).await;
-    cluster.create_bucket(1, "bucket", "").await;
-    scenario.phase("calls, while leadership goes round");
-    let end = Instant::now() + Duration::from_secs(5);
-    let urls = cluster.urls(&[1, 2, 3]).into_iter().cycle().take(CLIENTS);
-    let count = |(client, url)| {
-        tokio::spawn(count_until(url, cluster.http.clone(), format!("count-{client}"), end))
-    };
-    let clients: Vec<_> = urls.enumerate().map(count).collect();
-    while Instant::now() < end {
-        tokio::time::sleep(Duration::from_millis(300)).await;
-        let leader = cluster.leader().await;
-        // Under load a hand-over may fail. Then the next one is tried.
-        let _ = cluster.cli(leader, &["cluster", "transfer", &(leader % 3 + 1).to_string()]);
-    }
-    let leader = cluster.leader().await;
-    assert!(cluster.status(leader).await.term > 1, "leadership has moved");
-    for (client, counts) in clients.into_iter().enumerate() {
-        let (applied, unknown) = counts.await.unwrap();
-        let read = cluster.http.get(cluster.at(leader, &format!("/bucket/count-{client}")));
-        let count: u64 = read.expect(200).await.text().parse().unwrap();
-        let said = applied..=applied + unknown;
-        assert!(said.contains(&count), "{count} increments; the answers say {said:?}");
+mod sized {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn calls_run_in_order_and_once_where_followers_hand_them_on() {
+        run("many-calls-handed-on", "forward").await;
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bench_with_calls_in_flight_begins_at_once_on_a_follower_timed() {
-    let scenario = Scenario::begin("many-calls-bench");
-    let mut cluster = Launch::of(3).start(&scenario).await;
-    let follower = cluster.followers().await[0];
-    let args = "bench --clients 2 --in-flight 8 --warmup 0 --duration 1.8 --json";
-    let output = cluster.cli(follower, &args.split(' ').collect::<Vec<_>>());
-    assert!(output.success, "{}{}", output.stdout, output.stderr);
-    let report: Value = serde_json::from_str(&output.stdout).unwrap();
-    assert!(report["in_flight"] == 8 && report["done"].as_u64() > Some(16), "{report}");
+mod ci {
+    use super::*;
+
+    /// `kvdb calls` sends these calls again, also without idempotency keys.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn no_call_has_run_behind_one_that_found_no_leader() {
+        let scenario = Scenario::begin("many-calls-no-leader");
+        let mut cluster = Launch::of(3).flag("--script-routing", "forward").start(&scenario).await;
+        cluster.create_bucket(1, "bucket", "").await;
+        scenario.phase("calls, while leadership goes round");
+        let end = Instant::now() + Duration::from_secs(5);
+        let urls = cluster.urls(&[1, 2, 3]).into_iter().cycle().take(CLIENTS);
+        let count = |(client, url)| {
+            tokio::spawn(count_until(url, cluster.http.clone(), format!("count-{client}"), end))
+        };
+        let clients: Vec<_> = urls.enumerate().map(count).collect();
+        while Instant::now() < end {
+            tokio::time::sleep(Duration::from_millis(300)).await;
+            let leader = cluster.leader().await;
+            // Under load a hand-over may fail. Then the next one is tried.
+            let _ = cluster.cli(leader, &["cluster", "transfer", &(leader % 3 + 1).to_string()]);
+        }
+        let leader = cluster.leader().await;
+        assert!(cluster.status(leader).await.term > 1, "leadership has moved");
+        for (client, counts) in clients.into_iter().enumerate() {
+            let (applied, unknown) = counts.await.unwrap();
+            let read = cluster.http.get(cluster.at(leader, &format!("/bucket/count-{client}")));
+            let count: u64 = read.expect(200).await.text().parse().unwrap();
+            let said = applied..=applied + unknown;
+            assert!(said.contains(&count), "{count} increments; the answers say {said:?}");
+        }
+    }
+
+    mod sized {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn calls_run_in_order_and_once_where_followers_redirect() {
+            run("many-calls", "redirect").await;
+        }
+    }
+
+    mod alone {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn bench_with_calls_in_flight_begins_at_once_on_a_follower() {
+            let scenario = Scenario::begin("many-calls-bench");
+            let mut cluster = Launch::of(3).start(&scenario).await;
+            let follower = cluster.followers().await[0];
+            let args = "bench --clients 2 --in-flight 8 --warmup 0 --duration 1.8 --json";
+            let output = cluster.cli(follower, &args.split(' ').collect::<Vec<_>>());
+            assert!(output.success, "{}{}", output.stdout, output.stderr);
+            let report: Value = serde_json::from_str(&output.stdout).unwrap();
+            assert!(report["in_flight"] == 8 && report["done"].as_u64() > Some(16), "{report}");
+        }
+    }
 }

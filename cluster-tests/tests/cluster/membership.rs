@@ -15,75 +15,6 @@ const CHANGE: Duration = Duration::from_secs(20);
 const HANDOVER_MAX: Duration = Duration::from_secs(1);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_node_is_a_cluster_within_seconds_timed() {
-    let scenario = Scenario::begin("one-node");
-    scenario.phase("start one node");
-    let started = Instant::now();
-    let mut cluster = Launch::of(1).start(&scenario).await;
-    let ready = started.elapsed();
-    scenario.figure("ready after", format!("{ready:.2?}"));
-    assert!(ready < Duration::from_secs(4), "a single node took {ready:?}");
-    cluster.create_bucket(1, "solo", "").await;
-    cluster.ok("set solo k v");
-    assert_eq!(cluster.ok("get solo k").stdout.trim_end(), "v");
-    cluster.ok("status");
-
-    scenario.phase("kill it and start it again");
-    cluster.kill(1);
-    cluster.restart(1);
-    cluster.ready().await;
-    assert_eq!(cluster.http.get(cluster.at(1, "/solo/k")).expect(200).await.text(), "v");
-
-    scenario.phase("stop it gracefully");
-    let exit = cluster.stop(1).await;
-    assert!(exit.success(), "{exit}");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_join_lead_and_leave_timed() {
-    let scenario = Scenario::begin("members");
-    scenario.phase("start three nodes, write to them all the while");
-    let mut cluster = Launch::of(3).start(&scenario).await;
-    cluster.create_bucket(1, "members", "").await;
-    let writer = start_writes("members", cluster.urls(&[1, 2, 3]));
-
-    scenario.phase("a fourth joins as a learner");
-    cluster.add_node(4, CLUSTER_SECRET);
-    until_ids(&cluster, 1, "learner", &[4]).await;
-
-    scenario.phase("it is promoted");
-    cluster.ok("cluster promote 4");
-    until_ids(&cluster, 1, "voter", &[1, 2, 3, 4]).await;
-    cluster.ready().await;
-
-    scenario.phase("it is made the leader");
-    cluster.ok("cluster transfer 4");
-    until_leader(&mut cluster, 4).await;
-    cluster.admin("POST", 4, "/-/cluster/leader", r#"{"to":2}"#).await;
-    until_leader(&mut cluster, 2).await;
-
-    scenario.phase("the third leaves");
-    cluster.ok("cluster remove 3");
-    until_ids(&cluster, 1, "voter", &[1, 2, 4]).await;
-    let listed = cluster.ok("cluster list").stdout;
-    assert!(listed.contains('4'), "{listed}");
-
-    scenario.phase("its id does not come back");
-    cluster.wipe(3);
-    cluster.restart(3);
-    must_stay_out(&mut cluster, 3, "node ids are never used again").await;
-
-    scenario.phase("writes went on, and all agree");
-    // A gap counts only once a write has ended it.
-    writer.more_acked(10, CHANGE).await;
-    let account = writer.stop().await;
-    scenario.figure("writes", account.acked.len());
-    scenario.figure("longest time without one", format!("{:.1?}", account.longest_gap));
-    account.assert_gaps_below(Duration::from_secs(3));
-    cluster.agree().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wiped_voters_and_strangers_are_refused() {
     let scenario = Scenario::begin("refused");
     scenario.phase("start three nodes");
@@ -108,16 +39,6 @@ async fn wiped_voters_and_strangers_are_refused() {
     let put = cluster.http.put(cluster.at(first, "/refused/k"), "w");
     put.must(CHANGE).await;
     cluster.agree().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn graceful_stop_hands_leadership_over_timed() {
-    hand_over(&Scenario::begin("handover")).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn graceful_stop_hands_leadership_over_timed_on_disk() {
-    hand_over(&Scenario::begin_on_disk("handover-on-disk")).await;
 }
 
 async fn hand_over(scenario: &Scenario) {
@@ -176,4 +97,99 @@ fn start_writes(bucket: &'static str, urls: Vec<String>) -> Load {
         body: "v".to_owned(),
     };
     Load::start(urls, clients, i64::MAX, put).with_think_time(10)
+}
+
+mod ci {
+    use super::*;
+
+    mod alone {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn one_node_is_a_cluster_within_seconds() {
+            let scenario = Scenario::begin("one-node");
+            scenario.phase("start one node");
+            let started = Instant::now();
+            let mut cluster = Launch::of(1).start(&scenario).await;
+            let ready = started.elapsed();
+            scenario.figure("ready after", format!("{ready:.2?}"));
+            assert!(ready < Duration::from_secs(4), "a single node took {ready:?}");
+            cluster.create_bucket(1, "solo", "").await;
+            cluster.ok("set solo k v");
+            assert_eq!(cluster.ok("get solo k").stdout.trim_end(), "v");
+            cluster.ok("status");
+
+            scenario.phase("kill it and start it again");
+            cluster.kill(1);
+            cluster.restart(1);
+            cluster.ready().await;
+            assert_eq!(cluster.http.get(cluster.at(1, "/solo/k")).expect(200).await.text(), "v");
+
+            scenario.phase("stop it gracefully");
+            let exit = cluster.stop(1).await;
+            assert!(exit.success(), "{exit}");
+        }
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn members_join_lead_and_leave() {
+            let scenario = Scenario::begin("members");
+            scenario.phase("start three nodes, write to them all the while");
+            let mut cluster = Launch::of(3).start(&scenario).await;
+            cluster.create_bucket(1, "members", "").await;
+            let writer = start_writes("members", cluster.urls(&[1, 2, 3]));
+
+            scenario.phase("a fourth joins as a learner");
+            cluster.add_node(4, CLUSTER_SECRET);
+            until_ids(&cluster, 1, "learner", &[4]).await;
+
+            scenario.phase("it is promoted");
+            cluster.ok("cluster promote 4");
+            until_ids(&cluster, 1, "voter", &[1, 2, 3, 4]).await;
+            cluster.ready().await;
+
+            scenario.phase("it is made the leader");
+            cluster.ok("cluster transfer 4");
+            until_leader(&mut cluster, 4).await;
+            cluster.admin("POST", 4, "/-/cluster/leader", r#"{"to":2}"#).await;
+            until_leader(&mut cluster, 2).await;
+
+            scenario.phase("the third leaves");
+            cluster.ok("cluster remove 3");
+            until_ids(&cluster, 1, "voter", &[1, 2, 4]).await;
+            let listed = cluster.ok("cluster list").stdout;
+            assert!(listed.contains('4'), "{listed}");
+
+            scenario.phase("its id does not come back");
+            cluster.wipe(3);
+            cluster.restart(3);
+            must_stay_out(&mut cluster, 3, "node ids are never used again").await;
+
+            scenario.phase("writes went on, and all agree");
+            // A gap counts only once a write has ended it.
+            writer.more_acked(10, CHANGE).await;
+            let account = writer.stop().await;
+            scenario.figure("writes", account.acked.len());
+            scenario.figure("longest time without one", format!("{:.1?}", account.longest_gap));
+            account.assert_gaps_below(Duration::from_secs(3));
+            cluster.agree().await;
+        }
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn graceful_stop_hands_leadership_over() {
+            hand_over(&Scenario::begin("handover")).await;
+        }
+    }
+}
+
+mod nightly {
+    use super::*;
+
+    mod alone {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn graceful_stop_hands_leadership_over() {
+            hand_over(&Scenario::begin_on_disk("handover-on-disk")).await;
+        }
+    }
 }

@@ -15,54 +15,6 @@ const CLIENTS: usize = 16;
 /// Longest time without an acknowledged call while nodes lose their disks, the leader among them.
 const GAP_MAX: Duration = Duration::from_secs(2);
 
-/// All nodes have the same options, as the replicas of a set have.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_without_its_disk_comes_back_in_its_own_place_timed() {
-    let scenario = Scenario::begin("lost-disk");
-    scenario.phase("three nodes number themselves");
-    let launch = Launch::of(3).flag("--voter", true);
-    let mut cluster = launch.start(&scenario).await;
-    cluster.create_bucket(1, "kept", "").await;
-    cluster.http.put(cluster.at(1, "/kept/k"), "v").expect(200).await;
-    for id in [1, 2, 3] {
-        cluster.stop(id).await;
-        cluster.process(id).set_flag("--node-id", "auto");
-        cluster.restart(id);
-        cluster.ready().await;
-    }
-    until_voters(&cluster, 1, &[1, 2, 3]).await;
-
-    let counter = Counter::create(&cluster, 1, "counted").await;
-    let load = counter.load(cluster.urls(&[1, 2, 3]), CLIENTS);
-    load.more_acked(200, PATIENCE).await;
-
-    scenario.phase("the leader loses its disk, and is back before there is another");
-    let lost = cluster.leader().await;
-    let left = cluster.others(lost);
-    cluster.kill(lost);
-    cluster.wipe(lost);
-    cluster.restart(lost);
-    until_voters(&cluster, left[0], &[left[0], left[1], 4]).await;
-    wait::until("the new node to be ready", PATIENCE, async || cluster.try_node_ready(lost).await)
-        .await;
-    assert_eq!(cluster.http.get(cluster.at(lost, "/kept/k")).expect(200).await.text(), "v");
-
-    scenario.phase("and again");
-    cluster.kill(lost);
-    cluster.wipe(lost);
-    cluster.restart(lost);
-    until_voters(&cluster, left[0], &[left[0], left[1], 5]).await;
-    load.more_acked(200, PATIENCE).await;
-    let result = load.stop().await;
-    scenario.figure("acknowledged", result.acked.len());
-    scenario.figure("longest time without an answer", format!("{:.2?}", result.longest_gap));
-    counter.check(&cluster, &result).await;
-    let log = std::fs::read_to_string(cluster.log(lost)).unwrap();
-    assert!(log.contains("joined as a learner; it becomes a voter"), "{log}");
-    assert!(!log.contains("check --advertise"), "a false warning about the node's predecessor");
-    result.assert_gaps_below(GAP_MAX);
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_waits_for_its_id_can_be_stopped() {
     let scenario = Scenario::begin("no-id");
@@ -202,61 +154,128 @@ async fn until_voters(cluster: &Cluster, node: u64, ids: &[u64]) {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_without_their_disks_say_what_they_know_heavy() {
-    let scenario = Scenario::begin("lost-disks");
-    let name = format!("kvdb-lost-disks-{}", std::process::id());
-    let socket = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
-    let env = vec![("NOTIFY_SOCKET".to_owned(), format!("@{name}"))];
-    let launch = Launch::of(3).env(env).flag("--backup-to", scenario.dir().join("store").display());
-    let mut cluster = launch.start(&scenario).await;
-    (0..3).for_each(|_| assert_eq!(socket.recv(&mut [0; 16]).unwrap(), "READY=1".len()));
-    let leader = cluster.leader().await;
-    cluster.until_logged(leader, "a new base is in the backup").await;
-    let earlier = cluster.status(leader).await.cluster_id;
+mod ci {
+    use super::*;
 
-    scenario
-        .phase("a node that cannot enter its cluster does not tell systemd that it has started");
-    let lost = cluster.others(leader);
-    cluster.kill(lost[0]);
-    cluster.wipe(lost[0]);
-    cluster.restart(lost[0]);
-    cluster.until_logged(lost[0], "was used by another data directory").await;
-    socket.set_nonblocking(true).unwrap();
-    assert!(socket.recv(&mut [0; 16]).is_err());
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn nodes_without_their_disks_say_what_they_know() {
+        let scenario = Scenario::begin("lost-disks");
+        let name = format!("kvdb-lost-disks-{}", std::process::id());
+        let socket =
+            UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
+        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        let env = vec![("NOTIFY_SOCKET".to_owned(), format!("@{name}"))];
+        let launch =
+            Launch::of(3).env(env).flag("--backup-to", scenario.dir().join("store").display());
+        let mut cluster = launch.start(&scenario).await;
+        (0..3).for_each(|_| assert_eq!(socket.recv(&mut [0; 16]).unwrap(), "READY=1".len()));
+        let leader = cluster.leader().await;
+        cluster.until_logged(leader, "a new base is in the backup").await;
+        let earlier = cluster.status(leader).await.cluster_id;
 
-    scenario.phase("two empty nodes respond while they wait for an ID");
-    cluster.kill_all(&lost);
-    for id in &lost {
-        cluster.wipe(*id);
-        cluster.process(*id).set_flag("--node-id", "auto");
-        cluster.restart(*id);
-    }
-    for path in ["/livez", "/readyz"] {
-        wait::until("a response", PATIENCE, async || {
-            let reply = cluster
-                .http
-                .get(cluster.at(lost[0], path))
-                .send()
-                .await
-                .map_err(|own| own.reason)?;
-            holds(reply.status == 503 && reply.text().contains("recovery.md"), || reply.to_string())
+        scenario.phase(
+            "a node that cannot enter its cluster does not tell systemd that it has started",
+        );
+        let lost = cluster.others(leader);
+        cluster.kill(lost[0]);
+        cluster.wipe(lost[0]);
+        cluster.restart(lost[0]);
+        cluster.until_logged(lost[0], "was used by another data directory").await;
+        socket.set_nonblocking(true).unwrap();
+        assert!(socket.recv(&mut [0; 16]).is_err());
+
+        scenario.phase("two empty nodes respond while they wait for an ID");
+        cluster.kill_all(&lost);
+        for id in &lost {
+            cluster.wipe(*id);
+            cluster.process(*id).set_flag("--node-id", "auto");
+            cluster.restart(*id);
+        }
+        for path in ["/livez", "/readyz"] {
+            wait::until("a response", PATIENCE, async || {
+                let reply = cluster
+                    .http
+                    .get(cluster.at(lost[0], path))
+                    .send()
+                    .await
+                    .map_err(|own| own.reason)?;
+                holds(reply.status == 503 && reply.text().contains("recovery.md"), || {
+                    reply.to_string()
+                })
+            })
+            .await;
+        }
+
+        scenario.phase("three empty nodes name the backup of the earlier cluster");
+        cluster.kill_all(&[1, 2, 3]);
+        for id in 1..=3 {
+            cluster.wipe(id);
+            cluster.process(id).set_flag("--node-id", &id.to_string());
+            cluster.restart(id);
+        }
+        cluster.ready().await;
+        wait::until("the warning", PATIENCE, async || {
+            let health = cluster.admin("GET", 1, "/-/cluster", "").await.text();
+            holds(health.contains(&format!("--cluster {earlier}")), || health)
         })
         .await;
     }
 
-    scenario.phase("three empty nodes name the backup of the earlier cluster");
-    cluster.kill_all(&[1, 2, 3]);
-    for id in 1..=3 {
-        cluster.wipe(id);
-        cluster.process(id).set_flag("--node-id", &id.to_string());
-        cluster.restart(id);
+    mod alone {
+        use super::*;
+
+        /// All nodes have the same options, as the replicas of a set have.
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn a_node_without_its_disk_comes_back_in_its_own_place() {
+            let scenario = Scenario::begin("lost-disk");
+            scenario.phase("three nodes number themselves");
+            let launch = Launch::of(3).flag("--voter", true);
+            let mut cluster = launch.start(&scenario).await;
+            cluster.create_bucket(1, "kept", "").await;
+            cluster.http.put(cluster.at(1, "/kept/k"), "v").expect(200).await;
+            for id in [1, 2, 3] {
+                cluster.stop(id).await;
+                cluster.process(id).set_flag("--node-id", "auto");
+                cluster.restart(id);
+                cluster.ready().await;
+            }
+            until_voters(&cluster, 1, &[1, 2, 3]).await;
+
+            let counter = Counter::create(&cluster, 1, "counted").await;
+            let load = counter.load(cluster.urls(&[1, 2, 3]), CLIENTS);
+            load.more_acked(200, PATIENCE).await;
+
+            scenario.phase("the leader loses its disk, and is back before there is another");
+            let lost = cluster.leader().await;
+            let left = cluster.others(lost);
+            cluster.kill(lost);
+            cluster.wipe(lost);
+            cluster.restart(lost);
+            until_voters(&cluster, left[0], &[left[0], left[1], 4]).await;
+            wait::until("the new node to be ready", PATIENCE, async || {
+                cluster.try_node_ready(lost).await
+            })
+            .await;
+            assert_eq!(cluster.http.get(cluster.at(lost, "/kept/k")).expect(200).await.text(), "v");
+
+            scenario.phase("and again");
+            cluster.kill(lost);
+            cluster.wipe(lost);
+            cluster.restart(lost);
+            until_voters(&cluster, left[0], &[left[0], left[1], 5]).await;
+            load.more_acked(200, PATIENCE).await;
+            let result = load.stop().await;
+            scenario.figure("acknowledged", result.acked.len());
+            scenario
+                .figure("longest time without an answer", format!("{:.2?}", result.longest_gap));
+            counter.check(&cluster, &result).await;
+            let log = std::fs::read_to_string(cluster.log(lost)).unwrap();
+            assert!(log.contains("joined as a learner; it becomes a voter"), "{log}");
+            assert!(
+                !log.contains("check --advertise"),
+                "a false warning about the node's predecessor"
+            );
+            result.assert_gaps_below(GAP_MAX);
+        }
     }
-    cluster.ready().await;
-    wait::until("the warning", PATIENCE, async || {
-        let health = cluster.admin("GET", 1, "/-/cluster", "").await.text();
-        holds(health.contains(&format!("--cluster {earlier}")), || health)
-    })
-    .await;
 }

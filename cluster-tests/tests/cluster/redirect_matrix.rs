@@ -99,46 +99,6 @@ struct Received {
 /// The function that runs a client, or the reason why it cannot run.
 type Client = Result<Box<dyn Fn(&Case) -> Received>, String>;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_client_arrives_authorised_ci() {
-    let scenario = Scenario::begin("redirect-matrix");
-    scenario.phase("start three nodes, a bucket with keys");
-    let mut cluster = Launch::of(3).start(&scenario).await;
-    let leader = cluster.leader().await;
-    let follower = cluster.followers().await.into_iter().next().unwrap();
-    cluster.create_bucket(leader, "matrix", KEYS).await;
-    cluster.put_script_as(leader, "matrix", "see", SEE, Some("owner")).await;
-    let clients = [("curl", curl()), ("requests", requests()), ("fetch", node())];
-    let mut missing = Vec::new();
-    for (name, client) in clients {
-        match client {
-            Ok(client) => {
-                scenario.phase(&format!("{name}, by a follower"));
-                for case in cases(&cluster, follower, name) {
-                    let response = tokio::task::block_in_place(|| client(&case));
-                    check(&cluster, leader, &case, &response).await;
-                }
-            }
-            Err(why) => missing.push(format!("{name}: {why}")),
-        }
-    }
-    match browser() {
-        Ok(program) => {
-            scenario.phase("a browser on a page of another origin, by a follower");
-            let cases = cases(&cluster, follower, "browser");
-            let response = browse(&scenario, &program, &cases).await;
-            assert_eq!(response.len(), cases.len(), "{response:?}");
-            for (case, response) in cases.iter().zip(&response) {
-                check(&cluster, leader, case, response).await;
-            }
-        }
-        Err(why) => missing.push(format!("browser: {why}")),
-    }
-    if !missing.is_empty() {
-        skip(&format!("{} (make setup-clients)", missing.join("; ")));
-    }
-}
-
 /// Each way to send a credential, by GET and by POST; and a call without one, which must not be authorised.
 fn cases(cluster: &Cluster, node: u64, client: &str) -> Vec<Case> {
     let mut cases = Vec::new();
@@ -337,6 +297,54 @@ async fn read_request(stream: &mut TcpStream) -> std::io::Result<String> {
         }
         if bytes.len() > REQUEST_BYTES_MAX || stream.read_buf(&mut bytes).await? == 0 {
             return Err(ErrorKind::UnexpectedEof.into());
+        }
+    }
+}
+
+mod ci {
+    use super::*;
+
+    mod default_timing {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn every_client_arrives_authorised() {
+            let scenario = Scenario::begin("redirect-matrix");
+            scenario.phase("start three nodes, a bucket with keys");
+            let mut cluster = Launch::of(3).start(&scenario).await;
+            let leader = cluster.leader().await;
+            let follower = cluster.followers().await.into_iter().next().unwrap();
+            cluster.create_bucket(leader, "matrix", KEYS).await;
+            cluster.put_script_as(leader, "matrix", "see", SEE, Some("owner")).await;
+            let clients = [("curl", curl()), ("requests", requests()), ("fetch", node())];
+            let mut missing = Vec::new();
+            for (name, client) in clients {
+                match client {
+                    Ok(client) => {
+                        scenario.phase(&format!("{name}, by a follower"));
+                        for case in cases(&cluster, follower, name) {
+                            let response = tokio::task::block_in_place(|| client(&case));
+                            check(&cluster, leader, &case, &response).await;
+                        }
+                    }
+                    Err(why) => missing.push(format!("{name}: {why}")),
+                }
+            }
+            match browser() {
+                Ok(program) => {
+                    scenario.phase("a browser on a page of another origin, by a follower");
+                    let cases = cases(&cluster, follower, "browser");
+                    let response = browse(&scenario, &program, &cases).await;
+                    assert_eq!(response.len(), cases.len(), "{response:?}");
+                    for (case, response) in cases.iter().zip(&response) {
+                        check(&cluster, leader, case, response).await;
+                    }
+                }
+                Err(why) => missing.push(format!("browser: {why}")),
+            }
+            if !missing.is_empty() {
+                skip(&format!("{} (make setup-clients)", missing.join("; ")));
+            }
         }
     }
 }

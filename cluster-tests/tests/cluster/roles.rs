@@ -201,49 +201,6 @@ async fn credentials(shop: &Shop) -> Vec<(&'static str, String)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_endpoint_admits_exactly_its_credentials_heavy() {
-    let launch = Launch::of(3)
-        .flag("--previous-admin-key", "old-admin")
-        .flag("--previous-admin-key-until", "2999-01-01T00:00:00Z")
-        .flag("--create-buckets", "admin");
-    let scenario = Scenario::begin("roles");
-    let mut cluster = launch.start(&scenario).await;
-    let (leader, node) = (cluster.leader().await, cluster.followers().await[0]);
-    let shop = Shop { cluster, node, scenario };
-    shop.ok("bucket create --id shop --secret-key s --write-key w --read-key r");
-    let index = shop.request("PUT /-/buckets/shop/indexes/ready").bearer("s").body(INDEX);
-    index.expect(200).await;
-    shop.shows("/-/buckets/shop/indexes/", "ready").await;
-    let credentials = credentials(&shop).await;
-    let probes = Probe::all(&shop.request("GET /-/openapi.json").expect(200).await.json());
-    let listed: BTreeSet<_> = ALLOWED.iter().flat_map(|(ids, _)| ids.split(' ')).collect();
-    assert_eq!(probes.iter().map(|probe| &*probe.id).collect::<BTreeSet<_>>(), listed);
-
-    let mut wrong = Vec::new();
-    for probe in &probes {
-        for (name, secret) in &credentials {
-            let is_allowed = allows(&probe.id, name);
-            for node in [leader, node] {
-                if is_allowed && DISRUPTIVE.contains(&&*probe.id) {
-                    continue;
-                }
-                let (passes, reply) = probe.passes(&shop.cluster, node, secret).await;
-                let has_id = reply.header("x-kvdb-request-id").is_some();
-                if passes != is_allowed || reply.status >= 500 || !has_id {
-                    wrong.push(format!("{} with {name} at node {node}: {reply}", probe.id));
-                }
-            }
-        }
-    }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    for (id, name) in DISRUPTIVE.into_iter().zip(["previous-secret", "operate"]) {
-        let probe = probes.iter().find(|probe| probe.id == id).unwrap();
-        let (_, secret) = credentials.iter().find(|(own, _)| *own == name).unwrap();
-        assert_eq!(probe.passes(&shop.cluster, node, secret).await.1.status, 200, "{id}");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_role_completes_its_commands_and_is_named_in_the_logs() {
     let shop = Shop::start("roles-commands", Launch::of(3)).await;
     let [ci, kim, dump, nightly, ops] = [
@@ -309,83 +266,6 @@ async fn each_role_completes_its_commands_and_is_named_in_the_logs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_expired_token_fails_and_its_stream_ends_timed() {
-    let shop = Shop::start("roles-expired", Launch::of(3)).await;
-    let brief = shop.ok("token create shop read,enumerate --name brief --ttl 3").stdout;
-    let key = format!("Bearer {}", brief.trim());
-    let url = shop.cluster.at(shop.node, "/shop/?watch&prefix=none");
-    let stream = Stream::open(url, &[("authorization", &key)]).await.response;
-    tokio::time::timeout(TIMEOUT, stream.bytes()).await.expect("the stream ends").unwrap();
-    shop.request("GET /shop/1").bearer(brief.trim()).expect(401).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_revoked_token_fails_on_every_node_and_its_streams_end_heavy() {
-    let shop = Shop::start("roles-revoked", Launch::of(3)).await;
-    let (kim, ops) = (shop.token("kim", "logs,read,enumerate"), shop.token("ops", "monitor"));
-    let open = async |node, path: &str, token: &str| {
-        let key = format!("Bearer {token}");
-        Stream::open(shop.cluster.at(node, path), &[("authorization", &key)]).await.response
-    };
-    let mut streams = Vec::new();
-    for node in shop.cluster.ids() {
-        streams.push(open(node, "/shop/?watch&prefix=none", &kim).await);
-        streams.push(open(node, "/-/buckets/shop/logs?follow", &kim).await);
-    }
-    // Larger than the buffers of a connection.
-    for key in 0..64 {
-        shop.request(&format!("PUT /shop/{key}"))
-            .bearer("s")
-            .body(noise(key, 1 << 20))
-            .expect(200)
-            .await;
-    }
-    let (dump, nightly) = (shop.token("dump", "export"), shop.token("nightly", "backup"));
-    let downloads = [
-        open(shop.node, "/shop/?export", &dump).await,
-        open(shop.node, "/-/backup/state", &nightly).await,
-    ];
-
-    shop.scenario.phase("a new signing key leaves named tokens alone");
-    shop.ok("bucket change shop --signing-key sign");
-    shop.request("GET /shop/1").bearer(&kim).expect(200).await;
-
-    shop.scenario.phase("revoke");
-    for command in [
-        "token revoke shop kim",
-        "token revoke shop dump",
-        "cluster token revoke ops",
-        "cluster token revoke nightly",
-    ] {
-        shop.ok(command);
-    }
-    for node in shop.cluster.ids() {
-        for (path, token) in
-            [("/shop/1", &kim), ("/-/buckets/shop/logs", &kim), ("/-/buckets", &ops)]
-        {
-            shop.cluster.http.get(shop.cluster.at(node, path)).bearer(token).expect(401).await;
-        }
-    }
-    for stream in streams {
-        let url = stream.url().clone();
-        assert!(
-            matches!(tokio::time::timeout(TIMEOUT, stream.bytes()).await, Ok(Ok(_))),
-            "{url} is still open"
-        );
-    }
-    for download in downloads {
-        let url = download.url().clone();
-        assert!(download.bytes().await.is_err(), "{url} is complete");
-    }
-
-    shop.scenario.phase("deleting the bucket ends its export");
-    let download = open(shop.node, "/shop/?export", "s").await;
-    shop.ok("bucket delete shop --yes");
-    shop.cluster.agree().await;
-    assert!(download.bytes().await.is_err());
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn revoke_takes_an_id_or_a_name_and_accepts_no_misspelling() {
     let shop = Shop::start("roles-revoke-by", Launch::of(1)).await;
     let first = shop.token("kim.lee", "logs");
@@ -409,14 +289,143 @@ async fn revoke_takes_an_id_or_a_name_and_accepts_no_misspelling() {
     shop.fails(&format!("token revoke shop {id}"), "kvdb token list");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_token_expires_on_a_running_node_timed() {
-    let shop = Shop::start("roles-cluster-expiry", Launch::of(3)).await;
-    let brief = shop.ok("cluster token create monitor --name brief --ttl 3").stdout;
-    shop.request("GET /-/buckets").bearer(brief.trim()).expect(200).await;
-    until("the cluster token's expiry", TIMEOUT, async || {
-        let reply = shop.request("GET /-/buckets").bearer(brief.trim()).send().await.unwrap();
-        holds(reply.status == 401, || reply.to_string())
-    })
-    .await;
+mod ci {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn every_endpoint_admits_exactly_its_credentials() {
+        let launch = Launch::of(3)
+            .flag("--previous-admin-key", "old-admin")
+            .flag("--previous-admin-key-until", "2999-01-01T00:00:00Z")
+            .flag("--create-buckets", "admin");
+        let scenario = Scenario::begin("roles");
+        let mut cluster = launch.start(&scenario).await;
+        let (leader, node) = (cluster.leader().await, cluster.followers().await[0]);
+        let shop = Shop { cluster, node, scenario };
+        shop.ok("bucket create --id shop --secret-key s --write-key w --read-key r");
+        let index = shop.request("PUT /-/buckets/shop/indexes/ready").bearer("s").body(INDEX);
+        index.expect(200).await;
+        shop.shows("/-/buckets/shop/indexes/", "ready").await;
+        let credentials = credentials(&shop).await;
+        let probes = Probe::all(&shop.request("GET /-/openapi.json").expect(200).await.json());
+        let listed: BTreeSet<_> = ALLOWED.iter().flat_map(|(ids, _)| ids.split(' ')).collect();
+        assert_eq!(probes.iter().map(|probe| &*probe.id).collect::<BTreeSet<_>>(), listed);
+
+        let mut wrong = Vec::new();
+        for probe in &probes {
+            for (name, secret) in &credentials {
+                let is_allowed = allows(&probe.id, name);
+                for node in [leader, node] {
+                    if is_allowed && DISRUPTIVE.contains(&&*probe.id) {
+                        continue;
+                    }
+                    let (passes, reply) = probe.passes(&shop.cluster, node, secret).await;
+                    let has_id = reply.header("x-kvdb-request-id").is_some();
+                    if passes != is_allowed || reply.status >= 500 || !has_id {
+                        wrong.push(format!("{} with {name} at node {node}: {reply}", probe.id));
+                    }
+                }
+            }
+        }
+        assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+        for (id, name) in DISRUPTIVE.into_iter().zip(["previous-secret", "operate"]) {
+            let probe = probes.iter().find(|probe| probe.id == id).unwrap();
+            let (_, secret) = credentials.iter().find(|(own, _)| *own == name).unwrap();
+            assert_eq!(probe.passes(&shop.cluster, node, secret).await.1.status, 200, "{id}");
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_revoked_token_fails_on_every_node_and_its_streams_end() {
+        let shop = Shop::start("roles-revoked", Launch::of(3)).await;
+        let (kim, ops) = (shop.token("kim", "logs,read,enumerate"), shop.token("ops", "monitor"));
+        let open = async |node, path: &str, token: &str| {
+            let key = format!("Bearer {token}");
+            Stream::open(shop.cluster.at(node, path), &[("authorization", &key)]).await.response
+        };
+        let mut streams = Vec::new();
+        for node in shop.cluster.ids() {
+            streams.push(open(node, "/shop/?watch&prefix=none", &kim).await);
+            streams.push(open(node, "/-/buckets/shop/logs?follow", &kim).await);
+        }
+        // Larger than the buffers of a connection.
+        for key in 0..64 {
+            shop.request(&format!("PUT /shop/{key}"))
+                .bearer("s")
+                .body(noise(key, 1 << 20))
+                .expect(200)
+                .await;
+        }
+        let (dump, nightly) = (shop.token("dump", "export"), shop.token("nightly", "backup"));
+        let downloads = [
+            open(shop.node, "/shop/?export", &dump).await,
+            open(shop.node, "/-/backup/state", &nightly).await,
+        ];
+
+        shop.scenario.phase("a new signing key leaves named tokens alone");
+        shop.ok("bucket change shop --signing-key sign");
+        shop.request("GET /shop/1").bearer(&kim).expect(200).await;
+
+        shop.scenario.phase("revoke");
+        for command in [
+            "token revoke shop kim",
+            "token revoke shop dump",
+            "cluster token revoke ops",
+            "cluster token revoke nightly",
+        ] {
+            shop.ok(command);
+        }
+        for node in shop.cluster.ids() {
+            for (path, token) in
+                [("/shop/1", &kim), ("/-/buckets/shop/logs", &kim), ("/-/buckets", &ops)]
+            {
+                shop.cluster.http.get(shop.cluster.at(node, path)).bearer(token).expect(401).await;
+            }
+        }
+        for stream in streams {
+            let url = stream.url().clone();
+            assert!(
+                matches!(tokio::time::timeout(TIMEOUT, stream.bytes()).await, Ok(Ok(_))),
+                "{url} is still open"
+            );
+        }
+        for download in downloads {
+            let url = download.url().clone();
+            assert!(download.bytes().await.is_err(), "{url} is complete");
+        }
+
+        shop.scenario.phase("deleting the bucket ends its export");
+        let download = open(shop.node, "/shop/?export", "s").await;
+        shop.ok("bucket delete shop --yes");
+        shop.cluster.agree().await;
+        assert!(download.bytes().await.is_err());
+    }
+
+    mod alone {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn an_expired_token_fails_and_its_stream_ends() {
+            let shop = Shop::start("roles-expired", Launch::of(3)).await;
+            let brief = shop.ok("token create shop read,enumerate --name brief --ttl 3").stdout;
+            let key = format!("Bearer {}", brief.trim());
+            let url = shop.cluster.at(shop.node, "/shop/?watch&prefix=none");
+            let stream = Stream::open(url, &[("authorization", &key)]).await.response;
+            tokio::time::timeout(TIMEOUT, stream.bytes()).await.expect("the stream ends").unwrap();
+            shop.request("GET /shop/1").bearer(brief.trim()).expect(401).await;
+        }
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn a_cluster_token_expires_on_a_running_node() {
+            let shop = Shop::start("roles-cluster-expiry", Launch::of(3)).await;
+            let brief = shop.ok("cluster token create monitor --name brief --ttl 3").stdout;
+            shop.request("GET /-/buckets").bearer(brief.trim()).expect(200).await;
+            until("the cluster token's expiry", TIMEOUT, async || {
+                let reply =
+                    shop.request("GET /-/buckets").bearer(brief.trim()).send().await.unwrap();
+                holds(reply.status == 401, || reply.to_string())
+            })
+            .await;
+        }
+    }
 }

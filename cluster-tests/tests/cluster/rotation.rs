@@ -182,43 +182,47 @@ async fn a_value_that_is_reused_or_shared_gains_no_rights() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_admin_key_is_rotated_by_one_rolling_restart_heavy() {
-    let mut shop = Shop::start("rotation-admin", Launch::of(3)).await;
-    let token = shop.token("ops", "monitor");
-    let restart = async |cluster: &mut Cluster, id, until: &str| {
-        assert!(cluster.stop(id).await.success());
-        let node = cluster.process(id);
-        node.set_flag("--admin-key", "new-admin");
-        node.set_flag("--previous-admin-key", ADMIN_KEY);
-        node.set_flag("--previous-admin-key-until", until);
-        cluster.restart(id);
-        cluster.ready().await;
-    };
-    // One runs on the receiving node, and the other on the leader.
-    let expect = async |cluster: &Cluster, key: &str, status| {
-        for node in cluster.ids() {
-            cluster.http.get(cluster.at(node, "/-/buckets")).bearer(key).expect(status).await;
-            let bind =
-                cluster.http.put(cluster.at(node, "/-/hosts/a.test"), r#"{"bucket":"shop"}"#);
-            bind.bearer(key).expect(status).await;
-        }
-    };
-    for id in shop.cluster.ids() {
-        restart(&mut shop.cluster, id, "2999-01-01T00:00:00Z").await;
-        expect(&shop.cluster, ADMIN_KEY, 200).await;
-    }
-    expect(&shop.cluster, "new-admin", 200).await;
-    let listed = previous(&shop, "/-/tokens", "new-admin").await;
-    let old = listed.iter().find(|token| token["name"] == "previous admin key").unwrap();
-    assert!(old["last_used"].is_u64(), "{old}");
-    assert!(!shop.logged("caller=\"the previous admin key\"").is_empty());
+mod ci {
+    use super::*;
 
-    shop.scenario.phase("after its time");
-    for id in shop.cluster.ids() {
-        restart(&mut shop.cluster, id, "2020-01-01T00:00:00+01:00").await;
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn the_admin_key_is_rotated_by_one_rolling_restart() {
+        let mut shop = Shop::start("rotation-admin", Launch::of(3)).await;
+        let token = shop.token("ops", "monitor");
+        let restart = async |cluster: &mut Cluster, id, until: &str| {
+            assert!(cluster.stop(id).await.success());
+            let node = cluster.process(id);
+            node.set_flag("--admin-key", "new-admin");
+            node.set_flag("--previous-admin-key", ADMIN_KEY);
+            node.set_flag("--previous-admin-key-until", until);
+            cluster.restart(id);
+            cluster.ready().await;
+        };
+        // One runs on the receiving node, and the other on the leader.
+        let expect = async |cluster: &Cluster, key: &str, status| {
+            for node in cluster.ids() {
+                cluster.http.get(cluster.at(node, "/-/buckets")).bearer(key).expect(status).await;
+                let bind =
+                    cluster.http.put(cluster.at(node, "/-/hosts/a.test"), r#"{"bucket":"shop"}"#);
+                bind.bearer(key).expect(status).await;
+            }
+        };
+        for id in shop.cluster.ids() {
+            restart(&mut shop.cluster, id, "2999-01-01T00:00:00Z").await;
+            expect(&shop.cluster, ADMIN_KEY, 200).await;
+        }
+        expect(&shop.cluster, "new-admin", 200).await;
+        let listed = previous(&shop, "/-/tokens", "new-admin").await;
+        let old = listed.iter().find(|token| token["name"] == "previous admin key").unwrap();
+        assert!(old["last_used"].is_u64(), "{old}");
+        assert!(!shop.logged("caller=\"the previous admin key\"").is_empty());
+
+        shop.scenario.phase("after its time");
+        for id in shop.cluster.ids() {
+            restart(&mut shop.cluster, id, "2020-01-01T00:00:00+01:00").await;
+        }
+        expect(&shop.cluster, ADMIN_KEY, 401).await;
+        assert_eq!(previous(&shop, "/-/tokens", "new-admin").await.len(), 1);
+        shop.request("GET /-/buckets").bearer(&token).expect(200).await;
     }
-    expect(&shop.cluster, ADMIN_KEY, 401).await;
-    assert_eq!(previous(&shop, "/-/tokens", "new-admin").await.len(), 1);
-    shop.request("GET /-/buckets").bearer(&token).expect(200).await;
 }

@@ -36,49 +36,6 @@ end
 kvdb.print(#keys)
 "#;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn absent_follower_catches_up_by_snapshot_sized_heavy() {
-    let (scenario, keys) = (Scenario::begin("snapshot"), sized(30_000, 200_000));
-    scenario.phase("start three nodes with short logs");
-    let mut cluster = Launch::of(3).snapshot_entries(100).keep_entries(20).start(&scenario).await;
-    let leader = cluster.leader().await;
-    cluster.create_bucket(leader, "bulk", "").await;
-    cluster.put_script(leader, "bulk", "write", WRITE).await;
-    cluster.put_script(leader, "bulk", "delete", DELETE).await;
-
-    scenario.phase("write what will be deleted, then kill a follower");
-    write(&cluster, &[leader], "doomed", DOOMED).await;
-    write(&cluster, &[leader], "changed", KEYS_PER_CALL).await;
-    cluster.agree().await;
-    let away = cluster.followers().await.into_iter().next().unwrap();
-    let before = cluster.status(away).await;
-    cluster.kill(away);
-
-    scenario.phase("many keys, and the doomed deleted");
-    let present = cluster.running();
-    write(&cluster, &present, "key", keys).await;
-    let run = cluster.at(leader, "/bulk/scripts/delete?prefix=doomed:");
-    assert_eq!(cluster.http.post(run, "").follow().expect(200).await.text(), DOOMED.to_string());
-    cluster.http.put(cluster.at(leader, "/bulk/changed:0000000"), "new").expect(200).await;
-
-    scenario.phase("snapshot and purge the log");
-    for id in &present {
-        cluster.admin("POST", *id, "/-/cluster/snapshot", "").await;
-    }
-    let gone = before.last_log_index.unwrap();
-    for id in &present {
-        until_purged(&cluster, *id, gone).await;
-    }
-
-    scenario.phase("the follower comes back");
-    cluster.restart(away);
-    cluster.ready().await;
-    let caught_up = check_follower(&cluster, away, gone).await;
-    scenario.figure("its snapshot stands at", caught_up.snapshot_index.unwrap_or(0));
-    let digest = cluster.agree().await;
-    assert_eq!(digest.bucket("bulk").keys, keys + KEYS_PER_CALL);
-}
-
 /// The leader writes far more entries during one snapshot than its log usually keeps.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_catches_up_while_clients_write() {
@@ -155,4 +112,59 @@ async fn check_follower(cluster: &Cluster, away: u64, gone: u64) -> Status {
     let by_snapshot = status.snapshot_index.is_some_and(|index| index > gone);
     assert!(by_snapshot, "it caught up without a snapshot beyond {gone}: {status:?}");
     status
+}
+
+mod ci {
+    use super::*;
+
+    mod sized {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn absent_follower_catches_up_by_snapshot() {
+            let (scenario, keys) = (Scenario::begin("snapshot"), sized(30_000, 200_000));
+            scenario.phase("start three nodes with short logs");
+            let mut cluster =
+                Launch::of(3).snapshot_entries(100).keep_entries(20).start(&scenario).await;
+            let leader = cluster.leader().await;
+            cluster.create_bucket(leader, "bulk", "").await;
+            cluster.put_script(leader, "bulk", "write", WRITE).await;
+            cluster.put_script(leader, "bulk", "delete", DELETE).await;
+
+            scenario.phase("write what will be deleted, then kill a follower");
+            write(&cluster, &[leader], "doomed", DOOMED).await;
+            write(&cluster, &[leader], "changed", KEYS_PER_CALL).await;
+            cluster.agree().await;
+            let away = cluster.followers().await.into_iter().next().unwrap();
+            let before = cluster.status(away).await;
+            cluster.kill(away);
+
+            scenario.phase("many keys, and the doomed deleted");
+            let present = cluster.running();
+            write(&cluster, &present, "key", keys).await;
+            let run = cluster.at(leader, "/bulk/scripts/delete?prefix=doomed:");
+            assert_eq!(
+                cluster.http.post(run, "").follow().expect(200).await.text(),
+                DOOMED.to_string()
+            );
+            cluster.http.put(cluster.at(leader, "/bulk/changed:0000000"), "new").expect(200).await;
+
+            scenario.phase("snapshot and purge the log");
+            for id in &present {
+                cluster.admin("POST", *id, "/-/cluster/snapshot", "").await;
+            }
+            let gone = before.last_log_index.unwrap();
+            for id in &present {
+                until_purged(&cluster, *id, gone).await;
+            }
+
+            scenario.phase("the follower comes back");
+            cluster.restart(away);
+            cluster.ready().await;
+            let caught_up = check_follower(&cluster, away, gone).await;
+            scenario.figure("its snapshot stands at", caught_up.snapshot_index.unwrap_or(0));
+            let digest = cluster.agree().await;
+            assert_eq!(digest.bucket("bulk").keys, keys + KEYS_PER_CALL);
+        }
+    }
 }

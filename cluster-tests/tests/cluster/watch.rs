@@ -35,59 +35,6 @@ fn write(number: u64) -> Request {
     Request { method: "PUT", path, body: number.to_string() }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn followers_are_told_the_history_while_leaders_die_sized() {
-    let scenario = Scenario::begin("watch");
-    scenario.phase("start three nodes");
-    let mut cluster = Launch::of(3).start(&scenario).await;
-    let leader = cluster.leader().await;
-    cluster.create_bucket(leader, "watch", "").await;
-    cluster.put_script(leader, "watch", "pair", SCRIPT).await;
-    let (since, _) = listed(&cluster, leader).await;
-    let urls = cluster.urls(&cluster.ids());
-    let watcher = || Watcher::start(urls.clone(), "watch", since);
-
-    scenario.phase("writers, and followers that break off and resume at any node");
-    let mut followers: Vec<_> = (0..FOLLOWERS).map(|_| watcher()).collect();
-    let load = Load::start(urls.clone(), CLIENTS, i64::MAX, write);
-    for _ in 0..2 {
-        load.more_acked(sized(300, 1_000), LIMIT).await;
-        let leader = cluster.leader().await;
-        scenario.phase("kill -9 of the leader, which comes back");
-        cluster.kill(leader);
-        load.more_acked(sized(150, 500), LIMIT).await;
-        cluster.restart(leader);
-        cluster.ready().await;
-    }
-    followers.push(watcher());
-    load.more_acked(sized(150, 500), LIMIT).await;
-    let account = load.stop().await;
-    cluster.ready().await;
-
-    scenario.phase("what they were told");
-    let leader = cluster.leader().await;
-    let (last, keys) = listed(&cluster, leader).await;
-    let mut first: Option<Watched> = None;
-    for watcher in followers {
-        let told = watcher.finish(last, LIMIT).await;
-        scenario.figure("connections of a follower", told.connections);
-        assert_eq!(told.check_whole(since, last), Ok(()));
-        let folded = told.folded();
-        let folded: BTreeMap<_, _> =
-            folded.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
-        assert_eq!(folded, keys, "what it makes of it is what the bucket holds");
-        match &first {
-            None => {
-                check_account(&told, &account);
-                first = Some(told);
-            }
-            Some(first) => assert_eq!(told.commits, first.commits, "the same to all"),
-        }
-    }
-    scenario.figure("commands", last - since);
-    cluster.agree().await;
-}
-
 /// The bucket's revision, and its keys with their values.
 async fn listed(cluster: &Cluster, id: u64) -> (u64, BTreeMap<String, String>) {
     let list = cluster.at(id, "/watch/?values&format=json&limit=100000");
@@ -116,4 +63,61 @@ fn check_account(told: &Watched, account: &LoadResult) {
     let others: Vec<_> =
         numbers.iter().filter(|n| !acked.contains(n) && !unknown.contains(n)).collect();
     assert!(others.is_empty(), "nobody wrote {others:?}");
+}
+
+mod sized {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn followers_are_told_the_history_while_leaders_die() {
+        let scenario = Scenario::begin("watch");
+        scenario.phase("start three nodes");
+        let mut cluster = Launch::of(3).start(&scenario).await;
+        let leader = cluster.leader().await;
+        cluster.create_bucket(leader, "watch", "").await;
+        cluster.put_script(leader, "watch", "pair", SCRIPT).await;
+        let (since, _) = listed(&cluster, leader).await;
+        let urls = cluster.urls(&cluster.ids());
+        let watcher = || Watcher::start(urls.clone(), "watch", since);
+
+        scenario.phase("writers, and followers that break off and resume at any node");
+        let mut followers: Vec<_> = (0..FOLLOWERS).map(|_| watcher()).collect();
+        let load = Load::start(urls.clone(), CLIENTS, i64::MAX, write);
+        for _ in 0..2 {
+            load.more_acked(sized(300, 1_000), LIMIT).await;
+            let leader = cluster.leader().await;
+            scenario.phase("kill -9 of the leader, which comes back");
+            cluster.kill(leader);
+            load.more_acked(sized(150, 500), LIMIT).await;
+            cluster.restart(leader);
+            cluster.ready().await;
+        }
+        followers.push(watcher());
+        load.more_acked(sized(150, 500), LIMIT).await;
+        let account = load.stop().await;
+        cluster.ready().await;
+
+        scenario.phase("what they were told");
+        let leader = cluster.leader().await;
+        let (last, keys) = listed(&cluster, leader).await;
+        let mut first: Option<Watched> = None;
+        for watcher in followers {
+            let told = watcher.finish(last, LIMIT).await;
+            scenario.figure("connections of a follower", told.connections);
+            assert_eq!(told.check_whole(since, last), Ok(()));
+            let folded = told.folded();
+            let folded: BTreeMap<_, _> =
+                folded.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+            assert_eq!(folded, keys, "what it makes of it is what the bucket holds");
+            match &first {
+                None => {
+                    check_account(&told, &account);
+                    first = Some(told);
+                }
+                Some(first) => assert_eq!(told.commits, first.commits, "the same to all"),
+            }
+        }
+        scenario.figure("commands", last - since);
+        cluster.agree().await;
+    }
 }

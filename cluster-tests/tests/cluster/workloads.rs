@@ -23,26 +23,6 @@ fn plan() -> Plan {
     Plan { workloads, clients: 3, rate: RATE, seed: 11, ops_max: *OPERATIONS, timeout: LIMIT }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn answers_are_the_models_sized_heavy() {
-    let scenario = Scenario::begin("workloads");
-    scenario.phase("start one node");
-    let cluster = Launch::of(1).flag("--script-time-ms", 50).start(&scenario).await;
-    let operations = run(&scenario, cluster, &plan()).await;
-    assert_eq!(operations.len(), *OPERATIONS, "as many as were asked for");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn answers_are_the_models_on_every_node_sized() {
-    let scenario = Scenario::begin("workloads-of-three");
-    scenario.phase("start three nodes");
-    let cluster = Launch::of(3).flag("--script-time-ms", 50).start(&scenario).await;
-    let operations = run(&scenario, cluster, &plan()).await;
-    for node in 1..=3 {
-        assert!(operations.iter().any(|operation| operation.node == node), "nobody asked {node}");
-    }
-}
-
 /// Lets the clients work without faults, and compares each answer with the model.
 async fn run(scenario: &Scenario, cluster: Cluster, plan: &Plan) -> Vec<Operation> {
     for name in NAMES {
@@ -141,4 +121,39 @@ fn check_resolution(operation: &Operation, outcome: &Outcome) {
         (true, true) => Resolution::Applied(revision.unwrap()),
     };
     assert_eq!(*resolution, expected, "{operation:#?}");
+}
+
+mod sized {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn answers_are_the_models_on_every_node() {
+        let scenario = Scenario::begin("workloads-of-three");
+        scenario.phase("start three nodes");
+        let cluster = Launch::of(3).flag("--script-time-ms", 50).start(&scenario).await;
+        let operations = run(&scenario, cluster, &plan()).await;
+        for node in 1..=3 {
+            assert!(
+                operations.iter().any(|operation| operation.node == node),
+                "nobody asked {node}"
+            );
+        }
+    }
+}
+
+mod ci {
+    use super::*;
+
+    mod sized {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn answers_are_the_models() {
+            let scenario = Scenario::begin("workloads");
+            scenario.phase("start one node");
+            let cluster = Launch::of(1).flag("--script-time-ms", 50).start(&scenario).await;
+            let operations = run(&scenario, cluster, &plan()).await;
+            assert_eq!(operations.len(), *OPERATIONS, "as many as were asked for");
+        }
+    }
 }

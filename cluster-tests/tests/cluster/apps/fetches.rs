@@ -146,82 +146,6 @@ async fn a_fetch_never_carries_a_write_that_has_not_committed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_planned_handover_waits_for_calls_that_have_fetched_timed() {
-    let (mut shop, receiver) = start("fetch-handover", 3).await;
-    let leader = shop.cluster.leader().await;
-    let call = |node| {
-        let url = shop.cluster.at(node, "/~shop/get?to=a&path=/hang");
-        shop.cluster.http.post(url, "").timeout(TIMEOUT).expect(200)
-    };
-    let calls: tokio::task::JoinSet<_> = (1..=3).map(call).collect();
-    arrive(&receiver, "/hang", 3).await;
-    shop.cluster.process(leader).signal(nix::sys::signal::Signal::SIGTERM);
-    let path = shop.cluster.process(leader).log().to_owned();
-    until("the handover to wait", TIMEOUT, async || {
-        let log = fs::read_to_string(&path).unwrap();
-        holds(log.contains("waiting for open sends"), || log.clone())
-    })
-    .await;
-    receiver.release();
-    assert!(calls.join_all().await.iter().all(|reply| reply.text() == "[200]"));
-    assert_eq!(receiver.requests("/hang").len(), 3);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sends_name_their_url_keep_a_pace_and_refer_to_secrets_heavy() {
-    let (shop, receiver) = start("sends-more", 1).await;
-    let send =
-        async |job: Value| shop.request("POST /~shop/send").body(job.to_string()).expect(200).await;
-    let url = |path: &str| format!("{}{path}", receiver.url);
-
-    shop.scenario.phase("a 429 pauses its endpoint, unless tenants share that");
-    send(json!({"to": "one", "n": 3, "request": {"path": "/429/one"}})).await;
-    send(json!({"to": "any", "request": {"url": url("/429/tenant")}})).await;
-    arrive(&receiver, "/429/tenant", 1).await;
-    let form = json!({"to": ["a", "b"], "items": [{"price": 5}], "meta": {"k": true}});
-    send(json!({"to": "any", "request": {"url": url("/200/x?a=1#f"), "query": {"b": [2, 3]}, "form": form}})).await;
-    let sent = arrive(&receiver, "/200/x", 1).await.remove(0);
-    assert_eq!(sent.path, "/200/x?a=1&b=2&b=3");
-    assert_eq!(sent.body, "items%5B0%5D%5Bprice%5D=5&meta%5Bk%5D=true&to=a&to=b");
-
-    shop.scenario.phase("per_minute");
-    let begun = std::time::Instant::now();
-    send(json!({"to": "slow", "n": 6, "request": {"path": "/200/slow"}})).await;
-    let last = arrive(&receiver, "/200/slow", 6).await.remove(5);
-    assert!(last.at - begun >= Duration::from_millis(950), "{:?}", last.at - begun);
-    let paused = arrive(&receiver, "/429/one", 2).await;
-    assert!(paused[1].at - paused[0].at >= Duration::from_secs(5), "{paused:?}");
-
-    shop.scenario.phase("cancelling many");
-    send(json!({"to": "a", "n": 150, "request": {"path": "/200/late"}, "options": {"delay": 999, "queue": "q"}})).await;
-    shop.fails("job cancel shop --state queued", "--yes");
-    assert_eq!(shop.ok("job cancel shop --state queued --yes").stdout.trim(), "cancelled 149 jobs");
-    send(json!({"to": "a", "request": {}, "options": {"delay": 999, "id": "last"}})).await;
-    shop.fails("job cancel shop none last", "cancelled last");
-    shop.ok("job cancel shop --all --yes");
-    shop.keys_at(0).await;
-
-    shop.scenario.phase("a reference, and an endpoint that changes under its job");
-    let source = "local key = kvdb.secret_reference('KEY')
-        kvdb.send('a', {path = '/200/ref', query = {k = key}, json = {key, '${KEY}'}}, {id = 'ref', delay = 999})
-        kvdb.send('any', {url = kvdb.var.url}, {id = 'tenant', delay = 999})";
-    let config = |any: Value| json!({"endpoints": {"a": {"url": receiver.url}, "any": any}});
-    shop.push_jobs(config(json!({"url": "*"})), &[], &[("later", source)]).await;
-    shop.post(&format!("later?url={}", url("/200/leak"))).await;
-    shop.request("PUT /-/buckets/shop/secrets/KEY").bearer("s").body("new\"key").expect(200).await;
-    assert!(!shop.ok("job show shop ref").stdout.contains("hunter2"));
-    let with_secret = |url: &str| config(json!({"url": url, "headers": {"x-key": "${KEY}"}}));
-    shop.push(&json!({"config": with_secret("*"), "scripts": {}, "files": {}})).expect(400).await;
-    shop.push_jobs(with_secret(&receiver.url), &[], &[]).await;
-    shop.ok("job run shop ref");
-    shop.ok("job run shop tenant");
-    let sent = arrive(&receiver, "/200/ref", 1).await.remove(0);
-    assert_eq!([&sent.path, &sent.body], ["/200/ref?k=new%22key", r#"["new\"key","${KEY}"]"#]);
-    shop.shows("/-/buckets/shop/jobs/tenant", "only if its endpoint has").await;
-    assert_eq!(receiver.requests("/200/leak").len(), 0);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backlog_of_one_script_does_not_hold_the_jobs_of_another() {
     let shop =
         Shop::start("jobs-lanes", Launch::of(1).flag("--bucket-jobs-per-second", "20")).await;
@@ -236,4 +160,98 @@ async fn a_backlog_of_one_script_does_not_hold_the_jobs_of_another() {
     shop.shows("/shop/mails", "").await;
     shop.post("timer").await;
     assert!(shop.shows("/shop/seen", "").await.parse::<u32>().unwrap() < 1000);
+}
+
+mod ci {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn sends_name_their_url_keep_a_pace_and_refer_to_secrets() {
+        let (shop, receiver) = start("sends-more", 1).await;
+        let send = async |job: Value| {
+            shop.request("POST /~shop/send").body(job.to_string()).expect(200).await
+        };
+        let url = |path: &str| format!("{}{path}", receiver.url);
+
+        shop.scenario.phase("a 429 pauses its endpoint, unless tenants share that");
+        send(json!({"to": "one", "n": 3, "request": {"path": "/429/one"}})).await;
+        send(json!({"to": "any", "request": {"url": url("/429/tenant")}})).await;
+        arrive(&receiver, "/429/tenant", 1).await;
+        let form = json!({"to": ["a", "b"], "items": [{"price": 5}], "meta": {"k": true}});
+        send(json!({"to": "any", "request": {"url": url("/200/x?a=1#f"), "query": {"b": [2, 3]}, "form": form}})).await;
+        let sent = arrive(&receiver, "/200/x", 1).await.remove(0);
+        assert_eq!(sent.path, "/200/x?a=1&b=2&b=3");
+        assert_eq!(sent.body, "items%5B0%5D%5Bprice%5D=5&meta%5Bk%5D=true&to=a&to=b");
+
+        shop.scenario.phase("per_minute");
+        let begun = std::time::Instant::now();
+        send(json!({"to": "slow", "n": 6, "request": {"path": "/200/slow"}})).await;
+        let last = arrive(&receiver, "/200/slow", 6).await.remove(5);
+        assert!(last.at - begun >= Duration::from_millis(950), "{:?}", last.at - begun);
+        let paused = arrive(&receiver, "/429/one", 2).await;
+        assert!(paused[1].at - paused[0].at >= Duration::from_secs(5), "{paused:?}");
+
+        shop.scenario.phase("cancelling many");
+        send(json!({"to": "a", "n": 150, "request": {"path": "/200/late"}, "options": {"delay": 999, "queue": "q"}})).await;
+        shop.fails("job cancel shop --state queued", "--yes");
+        assert_eq!(
+            shop.ok("job cancel shop --state queued --yes").stdout.trim(),
+            "cancelled 149 jobs"
+        );
+        send(json!({"to": "a", "request": {}, "options": {"delay": 999, "id": "last"}})).await;
+        shop.fails("job cancel shop none last", "cancelled last");
+        shop.ok("job cancel shop --all --yes");
+        shop.keys_at(0).await;
+
+        shop.scenario.phase("a reference, and an endpoint that changes under its job");
+        let source = "local key = kvdb.secret_reference('KEY')
+        kvdb.send('a', {path = '/200/ref', query = {k = key}, json = {key, '${KEY}'}}, {id = 'ref', delay = 999})
+        kvdb.send('any', {url = kvdb.var.url}, {id = 'tenant', delay = 999})";
+        let config = |any: Value| json!({"endpoints": {"a": {"url": receiver.url}, "any": any}});
+        shop.push_jobs(config(json!({"url": "*"})), &[], &[("later", source)]).await;
+        shop.post(&format!("later?url={}", url("/200/leak"))).await;
+        shop.request("PUT /-/buckets/shop/secrets/KEY")
+            .bearer("s")
+            .body("new\"key")
+            .expect(200)
+            .await;
+        assert!(!shop.ok("job show shop ref").stdout.contains("hunter2"));
+        let with_secret = |url: &str| config(json!({"url": url, "headers": {"x-key": "${KEY}"}}));
+        shop.push(&json!({"config": with_secret("*"), "scripts": {}, "files": {}}))
+            .expect(400)
+            .await;
+        shop.push_jobs(with_secret(&receiver.url), &[], &[]).await;
+        shop.ok("job run shop ref");
+        shop.ok("job run shop tenant");
+        let sent = arrive(&receiver, "/200/ref", 1).await.remove(0);
+        assert_eq!([&sent.path, &sent.body], ["/200/ref?k=new%22key", r#"["new\"key","${KEY}"]"#]);
+        shop.shows("/-/buckets/shop/jobs/tenant", "only if its endpoint has").await;
+        assert_eq!(receiver.requests("/200/leak").len(), 0);
+    }
+
+    mod alone {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn a_planned_handover_waits_for_calls_that_have_fetched() {
+            let (mut shop, receiver) = start("fetch-handover", 3).await;
+            let leader = shop.cluster.leader().await;
+            let call = |node| {
+                let url = shop.cluster.at(node, "/~shop/get?to=a&path=/hang");
+                shop.cluster.http.post(url, "").timeout(TIMEOUT).expect(200)
+            };
+            let calls: tokio::task::JoinSet<_> = (1..=3).map(call).collect();
+            arrive(&receiver, "/hang", 3).await;
+            shop.cluster.process(leader).signal(nix::sys::signal::Signal::SIGTERM);
+            let path = shop.cluster.process(leader).log().to_owned();
+            until("the handover to wait", TIMEOUT, async || {
+                let log = fs::read_to_string(&path).unwrap();
+                holds(log.contains("waiting for open sends"), || log.clone())
+            })
+            .await;
+            receiver.release();
+            assert!(calls.join_all().await.iter().all(|reply| reply.text() == "[200]"));
+            assert_eq!(receiver.requests("/hang").len(), 3);
+        }
+    }
 }

@@ -115,23 +115,6 @@ async fn mistakes_name_the_file_and_risks_need_consent() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn files_beyond_one_entry_go_first_and_survive_an_export_heavy() {
-    let shop = Shop::start("app-large", Launch::of(3)).await;
-    (0..3)
-        .for_each(|number| shop.write(&format!("app/public/{number}.bin"), noise(number, 3 << 20)));
-    shop.fails("push shop app", "--files-first");
-    shop.ok("push shop app --files-first");
-    shop.write("export", shop.ok("bucket export shop").stdout);
-    shop.ok("bucket import copy export");
-    for (bucket, number) in
-        ["shop", "copy"].into_iter().flat_map(|bucket| (0..3).map(move |number| (bucket, number)))
-    {
-        let reply = shop.request(&format!("GET /~{bucket}/{number}.bin")).expect(200).await;
-        assert!(reply.body == noise(number, 3 << 20), "{bucket} {number}");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_closed_pipe_or_a_wrong_folder_is_no_success() {
     let shop = Shop::start("app-accidents", Launch::of(1)).await;
     let unread = |line: &str| {
@@ -152,4 +135,27 @@ async fn a_closed_pipe_or_a_wrong_folder_is_no_success() {
     let lost = unread("bucket import copy export");
     assert!(!lost.success && lost.stderr.contains("secret key was not printed"), "{lost:?}");
     assert!(shop.ok("bucket import copy export").stdout.contains("secret key"));
+}
+
+mod ci {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn files_beyond_one_entry_go_first_and_survive_an_export() {
+        let shop = Shop::start("app-large", Launch::of(3)).await;
+        (0..3).for_each(|number| {
+            shop.write(&format!("app/public/{number}.bin"), noise(number, 3 << 20))
+        });
+        shop.fails("push shop app", "--files-first");
+        shop.ok("push shop app --files-first");
+        shop.write("export", shop.ok("bucket export shop").stdout);
+        shop.ok("bucket import copy export");
+        for (bucket, number) in ["shop", "copy"]
+            .into_iter()
+            .flat_map(|bucket| (0..3).map(move |number| (bucket, number)))
+        {
+            let reply = shop.request(&format!("GET /~{bucket}/{number}.bin")).expect(200).await;
+            assert!(reply.body == noise(number, 3 << 20), "{bucket} {number}");
+        }
+    }
 }

@@ -114,23 +114,6 @@ async fn only_the_owners_scripts_schedule_and_a_dry_run_shows_the_job() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_leader_runs_the_remaining_jobs_once_heavy() {
-    let mut shop =
-        Shop::start("jobs-leader", Launch::of(3).flag("--bucket-jobs-per-second", 100)).await;
-    let many = "for i = 100, 399 do kvdb.schedule('count', tostring(i)) end";
-    shop.push_jobs(json!({}), &[COUNT], &[("many", many)]).await;
-    shop.post("many").await;
-    shop.shows("/shop/?values", "=1").await;
-    let leader = shop.cluster.leader().await;
-    // The rate limit leaves jobs for the next leader.
-    shop.cluster.kill(leader);
-    assert_eq!(
-        shop.keys_at(0).await,
-        (100..400).map(|i| format!("{i}=1")).collect::<Vec<_>>().join(" ")
-    );
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn repeating_jobs_do_not_drift_and_stop_while_paused() {
     let mut shop = Shop::start("jobs-repeat", Launch::of(1)).await;
     let tick = ("tick", "kvdb.set(`due:{select(2, kvdb.incr('runs'))}`, kvdb.job.due % 1000)");
@@ -168,34 +151,6 @@ async fn repeating_jobs_do_not_drift_and_stop_while_paused() {
         shop.keys_at(1).await == off && shop.ok("job status shop").stdout.contains("--jobs off")
     );
     assert_eq!(shop.cluster.metric(1, "kvdb_jobs_enabled").await, Some(0));
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_disk_delays_jobs_and_allows_cancelling_them_solo() {
-    let mut shop = Shop::start("jobs-disk", Launch::of(1)).await;
-    let schedule =
-        "for i = 1, 3 do kvdb.schedule('append', i, {queue = 'q', id = `j{i}`, attempts = 1}) end";
-    shop.push_jobs(json!({}), &[APPEND], &[("go", schedule)]).await;
-    shop.ok("job pause shop");
-    shop.post("go").await;
-    // With 80 % of its reserve, a node takes only deletions.
-    let disk = nix::sys::statvfs::statvfs(shop.scenario.dir()).unwrap();
-    let reserve =
-        format!("--disk-reserve-bytes={}", disk.blocks_available() * disk.fragment_size() / 4 * 5);
-    let restart = async |shop: &mut Shop, is_full| {
-        shop.cluster.kill(1);
-        shop.cluster.process(1).set_switch(&reserve, is_full);
-        shop.cluster.restart(1);
-        shop.shows("/-/buckets/shop/scheduler", "").await;
-    };
-    restart(&mut shop, true).await;
-    shop.request("POST /~shop/go").expect(507).await;
-    shop.ok("job resume shop");
-    shop.ok("job cancel shop j1");
-    tokio::time::sleep(Duration::from_millis(500)).await;
-    assert_eq!(shop.keys_at(2).await, "");
-    restart(&mut shop, false).await;
-    assert_eq!(shop.keys_at(0).await, "order=23");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -282,4 +237,58 @@ test("misspelt field", function(t) t:eq(t:call("paid").staus, nil) end)
     );
     project.write("test/lost_test.luau", tests);
     project.expect("test", false, &["move it to tests/"]);
+}
+
+mod alone {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_full_disk_delays_jobs_and_allows_cancelling_them() {
+        let mut shop = Shop::start("jobs-disk", Launch::of(1)).await;
+        let schedule = "for i = 1, 3 do kvdb.schedule('append', i, {queue = 'q', id = `j{i}`, attempts = 1}) end";
+        shop.push_jobs(json!({}), &[APPEND], &[("go", schedule)]).await;
+        shop.ok("job pause shop");
+        shop.post("go").await;
+        // With 80 % of its reserve, a node takes only deletions.
+        let disk = nix::sys::statvfs::statvfs(shop.scenario.dir()).unwrap();
+        let reserve = format!(
+            "--disk-reserve-bytes={}",
+            disk.blocks_available() * disk.fragment_size() / 4 * 5
+        );
+        let restart = async |shop: &mut Shop, is_full| {
+            shop.cluster.kill(1);
+            shop.cluster.process(1).set_switch(&reserve, is_full);
+            shop.cluster.restart(1);
+            shop.shows("/-/buckets/shop/scheduler", "").await;
+        };
+        restart(&mut shop, true).await;
+        shop.request("POST /~shop/go").expect(507).await;
+        shop.ok("job resume shop");
+        shop.ok("job cancel shop j1");
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        assert_eq!(shop.keys_at(2).await, "");
+        restart(&mut shop, false).await;
+        assert_eq!(shop.keys_at(0).await, "order=23");
+    }
+}
+
+mod ci {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_new_leader_runs_the_remaining_jobs_once() {
+        let mut shop =
+            Shop::start("jobs-leader", Launch::of(3).flag("--bucket-jobs-per-second", 100)).await;
+        let many = "for i = 100, 399 do kvdb.schedule('count', tostring(i)) end";
+        shop.push_jobs(json!({}), &[COUNT], &[("many", many)]).await;
+        shop.post("many").await;
+        shop.shows("/shop/?values", "=1").await;
+        let leader = shop.cluster.leader().await;
+        // The rate limit leaves jobs for the next leader.
+        shop.cluster.kill(leader);
+        assert_eq!(
+            shop.keys_at(0).await,
+            (100..400).map(|i| format!("{i}=1")).collect::<Vec<_>>().join(" ")
+        );
+    }
 }

@@ -99,50 +99,6 @@ impl Shop {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn streams_share_one_run_for_each_change_and_survive_a_failover_heavy() {
-    let mut shop = Shop::with_live_app("live-shared", Launch::of(3)).await;
-    let mut streams = Vec::new();
-    for number in 0..100 {
-        let cookie = format!("__Host-sid={number}");
-        streams.push(shop.follow("/note", &[("cookie", &cookie)], "none").await);
-        shop.until_metric("kvdb_live_rerun_seconds_count", 1).await;
-    }
-    assert!(streams[0].events.response.headers().contains_key("set-cookie"));
-    for (value, shown) in [("a\r\n\nevent: end\n", "a\n\nevent: end\n"), ("", ""), (" é", " é")] {
-        shop.set("other", value).await;
-        let revision = shop.set("note", value).await;
-        for stream in &mut streams {
-            assert_eq!((&*stream.next().await, stream.revision), (shown, revision));
-        }
-    }
-    shop.until_metric("kvdb_live_reruns_total{outcome=\"changed\"}", 3).await;
-    shop.until_metric("kvdb_live_rerun_seconds_count", 4).await;
-    shop.shows(
-        "/-/buckets/shop/logs?script=api",
-        &format!("node={} api: live GET /note: ", shop.node),
-    )
-    .await;
-
-    shop.scenario.phase("the same value is no event, and the leader dies");
-    shop.set("note", " é").await;
-    streams.truncate(1);
-    shop.until_metric("kvdb_live_streams", 1).await;
-    let leader = shop.cluster.leader().await;
-    shop.cluster.kill(leader);
-    shop.cluster.leader().await;
-    shop.set("note", "after").await;
-    assert_eq!(streams[0].next().await, "after");
-
-    shop.scenario.phase("the node loses its quorum");
-    let other = shop.cluster.running().into_iter().find(|id| *id != shop.node).unwrap();
-    shop.cluster.kill(other);
-    assert_eq!(streams[0].next().await, "end unavailable");
-    for gauge in ["kvdb_live_streams", "kvdb_live_queries", "kvdb_http_watches"] {
-        shop.until_metric(gauge, 0).await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_shared_query_splits_once_it_reads_an_input_of_its_client() {
     let launch = Launch::of(1).flag("--trusted-proxies", "127.0.0.1");
     let shop = Shop::with_live_app("live-split", launch).await;
@@ -165,59 +121,6 @@ async fn a_shared_query_splits_once_it_reads_an_input_of_its_client() {
         }
     }
     shop.until_metric("kvdb_live_queries", 10).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_logout_an_expiry_and_a_revocation_end_only_their_streams_timed() {
-    // Without sweeps, only a query's own timer can notice an expiry.
-    let launch = Launch::of(3).flag("--task-intervals", "expiry=10y");
-    let shop = Shop::with_live_app("live-access", launch).await;
-    shop.on_host("GET /mine").header("accept", "text/event-stream").expect(401).await;
-    shop.set("session:1", "kim").await;
-    shop.set("session:2", "ann").await;
-    let mut kim = shop.follow("/mine", &[("cookie", "__Host-sid=1")], "kim none").await;
-    let mut ann = shop.follow("/mine", &[("cookie", "__Host-sid=2")], "ann none").await;
-    let logout = json!({"txn": [{"delete": "session:1"}, {"set": "note", "value": "secret"}]});
-    shop.request("POST /shop").bearer("s").body(logout.to_string()).expect(200).await;
-    assert_eq!(kim.next().await, r#"end response 401 {"error":"sign in"}"#);
-    assert_eq!(ann.next().await, "ann secret");
-    shop.set("session:2?ttl=1", "ann").await;
-    assert!(ann.next().await.starts_with("end response 401"));
-
-    shop.scenario.phase("a script that writes is not run for a client that wants to follow it");
-    shop.cluster.put_script_as(shop.node, "shop", "writes", "kvdb.incr('n')", Some("s")).await;
-    let call =
-        |accept| shop.request("GET /shop/scripts/writes").bearer("s").header("accept", accept);
-    call("text/event-stream;kvdb=live").follow().expect(400).await;
-    shop.request("GET /shop/n").bearer("s").expect(404).await;
-    call("text/event-stream").follow().expect(200).await;
-
-    shop.scenario.phase("a read-only script, with tokens");
-    let source =
-        "kvdb.live() local note, _, err = kvdb.get('note') kvdb.print(err and 'hidden' or note)";
-    shop.cluster.put_script_as(shop.node, "shop", "note?readonly", source, Some("s")).await;
-    let form = |line: &str| {
-        shop.request(line).bearer("s").header("content-type", "application/x-www-form-urlencoded")
-    };
-    form("PATCH /shop").body("signing_key=k").expect(200).await;
-    let follow = async |fields: &str, first: &str| {
-        let reply = form("POST /shop/tokens/").body(fields).expect(200).await;
-        let token = reply.text().trim().replace("access_token=", "");
-        let url = shop.cluster.at(shop.node, "/shop/scripts/note?stale");
-        let mut stream = Stream::open(url, &[("authorization", &format!("Bearer {token}"))]).await;
-        assert_eq!(stream.next().await, first);
-        (stream, token.split('.').next().unwrap().to_owned())
-    };
-    let (mut revoked, id) = follow("permissions=read&ttl=600", "secret").await;
-    let (mut narrow, _) = follow("permissions=read&ttl=600&prefix=x", "hidden").await;
-    let (mut expiring, _) = follow("permissions=read&ttl=3", "secret").await;
-    shop.request(&format!("DELETE /shop/tokens/{id}")).bearer("s").must(TIMEOUT).await;
-    assert!(revoked.next().await.starts_with("end response 401"));
-    shop.set("note", "more").await;
-    assert_eq!(expiring.next().await, "more");
-    assert!(expiring.next().await.starts_with("end response 401"));
-    shop.request("DELETE /shop/?confirm=shop").bearer("s").must(TIMEOUT).await;
-    assert!(narrow.next().await.starts_with("end response 404"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -280,50 +183,6 @@ async fn other_requests_get_one_response_and_streams_are_limited() {
     );
     let _open = shop.follow("/note", &[], "none").await;
     assert!(events("GET /note").expect(503).await.text().contains("--bucket-watches-max"));
-}
-
-/// The writes must end before the node disconnects the client that does not read.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_does_not_read_skips_versions_and_delays_nobody_timed() {
-    let shop = Shop::with_live_app("live-slow-client", Launch::of(1)).await;
-    let (mut slow, mut fast) =
-        (shop.follow("/note", &[], "none").await, shop.follow("/note", &[], "none").await);
-    let value = |number: usize| format!("{number:03}").repeat(170_000);
-    for number in 0..60 {
-        shop.set("note", value(number)).await;
-        assert!(fast.next().await == value(number));
-    }
-    let mut received = 1;
-    while slow.next().await != value(59) {
-        received += 1;
-    }
-    assert!(received < 40, "{received} versions were kept");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn slow_queries_of_one_bucket_delay_no_other_timed() {
-    let launch = Launch::of(1).flag("--script-time-ms", 60_000).flag("--script-fuel", 1u64 << 50);
-    let shop = Shop::with_live_app("live-fair", launch).await;
-    shop.cluster.create_bucket(1, "hog", "").await;
-    let source = "kvdb.live() if kvdb.get('go') then while true do end end";
-    shop.cluster.put_script(1, "hog", "spin?readonly", source).await;
-    shop.cluster.put_script(1, "hog", "quick?readonly", "kvdb.print('quick')").await;
-    let mut hogs = Vec::new();
-    for number in 0..20 {
-        hogs.push(
-            Stream::open(shop.cluster.at(1, &format!("/hog/scripts/spin?n={number}")), &[]).await,
-        );
-    }
-    shop.until_metric("kvdb_live_rerun_seconds_count", 20).await;
-    let mut stream = shop.follow("/note", &[], "none").await;
-    shop.request("PUT /hog/go").expect(200).await;
-    // The reruns of `hog` take a minute each, so anything that waited for one would time out.
-    for number in 0..10 {
-        shop.set("note", number.to_string()).await;
-        assert_eq!(stream.next().await, number.to_string());
-        shop.on_host("GET /once").expect(200).await;
-        shop.request("GET /hog/scripts/quick").expect(200).await;
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -438,4 +297,163 @@ fn a_test_follows_a_route_or_a_script() {
         end)"#;
     project.write("tests/a_test.luau", tests);
     project.expect("test", true, &["1 passed"]);
+}
+
+mod ci {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn streams_share_one_run_for_each_change_and_survive_a_failover() {
+        let mut shop = Shop::with_live_app("live-shared", Launch::of(3)).await;
+        let mut streams = Vec::new();
+        for number in 0..100 {
+            let cookie = format!("__Host-sid={number}");
+            streams.push(shop.follow("/note", &[("cookie", &cookie)], "none").await);
+            shop.until_metric("kvdb_live_rerun_seconds_count", 1).await;
+        }
+        assert!(streams[0].events.response.headers().contains_key("set-cookie"));
+        for (value, shown) in [("a\r\n\nevent: end\n", "a\n\nevent: end\n"), ("", ""), (" é", " é")]
+        {
+            shop.set("other", value).await;
+            let revision = shop.set("note", value).await;
+            for stream in &mut streams {
+                assert_eq!((&*stream.next().await, stream.revision), (shown, revision));
+            }
+        }
+        shop.until_metric("kvdb_live_reruns_total{outcome=\"changed\"}", 3).await;
+        shop.until_metric("kvdb_live_rerun_seconds_count", 4).await;
+        shop.shows(
+            "/-/buckets/shop/logs?script=api",
+            &format!("node={} api: live GET /note: ", shop.node),
+        )
+        .await;
+
+        shop.scenario.phase("the same value is no event, and the leader dies");
+        shop.set("note", " é").await;
+        streams.truncate(1);
+        shop.until_metric("kvdb_live_streams", 1).await;
+        let leader = shop.cluster.leader().await;
+        shop.cluster.kill(leader);
+        shop.cluster.leader().await;
+        shop.set("note", "after").await;
+        assert_eq!(streams[0].next().await, "after");
+
+        shop.scenario.phase("the node loses its quorum");
+        let other = shop.cluster.running().into_iter().find(|id| *id != shop.node).unwrap();
+        shop.cluster.kill(other);
+        assert_eq!(streams[0].next().await, "end unavailable");
+        for gauge in ["kvdb_live_streams", "kvdb_live_queries", "kvdb_http_watches"] {
+            shop.until_metric(gauge, 0).await;
+        }
+    }
+
+    mod alone {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn a_logout_an_expiry_and_a_revocation_end_only_their_streams() {
+            // Without sweeps, only a query's own timer can notice an expiry.
+            let launch = Launch::of(3).flag("--task-intervals", "expiry=10y");
+            let shop = Shop::with_live_app("live-access", launch).await;
+            shop.on_host("GET /mine").header("accept", "text/event-stream").expect(401).await;
+            shop.set("session:1", "kim").await;
+            shop.set("session:2", "ann").await;
+            let mut kim = shop.follow("/mine", &[("cookie", "__Host-sid=1")], "kim none").await;
+            let mut ann = shop.follow("/mine", &[("cookie", "__Host-sid=2")], "ann none").await;
+            let logout =
+                json!({"txn": [{"delete": "session:1"}, {"set": "note", "value": "secret"}]});
+            shop.request("POST /shop").bearer("s").body(logout.to_string()).expect(200).await;
+            assert_eq!(kim.next().await, r#"end response 401 {"error":"sign in"}"#);
+            assert_eq!(ann.next().await, "ann secret");
+            shop.set("session:2?ttl=1", "ann").await;
+            assert!(ann.next().await.starts_with("end response 401"));
+
+            shop.scenario
+                .phase("a script that writes is not run for a client that wants to follow it");
+            shop.cluster
+                .put_script_as(shop.node, "shop", "writes", "kvdb.incr('n')", Some("s"))
+                .await;
+            let call = |accept| {
+                shop.request("GET /shop/scripts/writes").bearer("s").header("accept", accept)
+            };
+            call("text/event-stream;kvdb=live").follow().expect(400).await;
+            shop.request("GET /shop/n").bearer("s").expect(404).await;
+            call("text/event-stream").follow().expect(200).await;
+
+            shop.scenario.phase("a read-only script, with tokens");
+            let source = "kvdb.live() local note, _, err = kvdb.get('note') kvdb.print(err and 'hidden' or note)";
+            shop.cluster.put_script_as(shop.node, "shop", "note?readonly", source, Some("s")).await;
+            let form = |line: &str| {
+                shop.request(line)
+                    .bearer("s")
+                    .header("content-type", "application/x-www-form-urlencoded")
+            };
+            form("PATCH /shop").body("signing_key=k").expect(200).await;
+            let follow = async |fields: &str, first: &str| {
+                let reply = form("POST /shop/tokens/").body(fields).expect(200).await;
+                let token = reply.text().trim().replace("access_token=", "");
+                let url = shop.cluster.at(shop.node, "/shop/scripts/note?stale");
+                let mut stream =
+                    Stream::open(url, &[("authorization", &format!("Bearer {token}"))]).await;
+                assert_eq!(stream.next().await, first);
+                (stream, token.split('.').next().unwrap().to_owned())
+            };
+            let (mut revoked, id) = follow("permissions=read&ttl=600", "secret").await;
+            let (mut narrow, _) = follow("permissions=read&ttl=600&prefix=x", "hidden").await;
+            let (mut expiring, _) = follow("permissions=read&ttl=3", "secret").await;
+            shop.request(&format!("DELETE /shop/tokens/{id}")).bearer("s").must(TIMEOUT).await;
+            assert!(revoked.next().await.starts_with("end response 401"));
+            shop.set("note", "more").await;
+            assert_eq!(expiring.next().await, "more");
+            assert!(expiring.next().await.starts_with("end response 401"));
+            shop.request("DELETE /shop/?confirm=shop").bearer("s").must(TIMEOUT).await;
+            assert!(narrow.next().await.starts_with("end response 404"));
+        }
+
+        /// The writes must end before the node disconnects the client that does not read.
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn a_client_that_does_not_read_skips_versions_and_delays_nobody() {
+            let shop = Shop::with_live_app("live-slow-client", Launch::of(1)).await;
+            let (mut slow, mut fast) =
+                (shop.follow("/note", &[], "none").await, shop.follow("/note", &[], "none").await);
+            let value = |number: usize| format!("{number:03}").repeat(170_000);
+            for number in 0..60 {
+                shop.set("note", value(number)).await;
+                assert!(fast.next().await == value(number));
+            }
+            let mut received = 1;
+            while slow.next().await != value(59) {
+                received += 1;
+            }
+            assert!(received < 40, "{received} versions were kept");
+        }
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn slow_queries_of_one_bucket_delay_no_other() {
+            let launch =
+                Launch::of(1).flag("--script-time-ms", 60_000).flag("--script-fuel", 1u64 << 50);
+            let shop = Shop::with_live_app("live-fair", launch).await;
+            shop.cluster.create_bucket(1, "hog", "").await;
+            let source = "kvdb.live() if kvdb.get('go') then while true do end end";
+            shop.cluster.put_script(1, "hog", "spin?readonly", source).await;
+            shop.cluster.put_script(1, "hog", "quick?readonly", "kvdb.print('quick')").await;
+            let mut hogs = Vec::new();
+            for number in 0..20 {
+                hogs.push(
+                    Stream::open(shop.cluster.at(1, &format!("/hog/scripts/spin?n={number}")), &[])
+                        .await,
+                );
+            }
+            shop.until_metric("kvdb_live_rerun_seconds_count", 20).await;
+            let mut stream = shop.follow("/note", &[], "none").await;
+            shop.request("PUT /hog/go").expect(200).await;
+            // The reruns of `hog` take a minute each, so anything that waited for one would time out.
+            for number in 0..10 {
+                shop.set("note", number.to_string()).await;
+                assert_eq!(stream.next().await, number.to_string());
+                shop.on_host("GET /once").expect(200).await;
+                shop.request("GET /hog/scripts/quick").expect(200).await;
+            }
+        }
+    }
 }

@@ -82,58 +82,6 @@ async fn entries_of_all_nodes_are_merged_filtered_and_escaped() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn following_prints_each_line_once_across_a_restart_and_names_gaps_heavy() {
-    let mut shop = Shop::start("logs-follow", Launch::of(3)).await;
-    shop.push_main(NOISY).await;
-    let urls = shop.cluster.urls(&shop.cluster.ids()).join(",");
-    let mut command = shop.cluster.command(1);
-    command.args(["logs", "shop", "--follow", "--json", "--key", "s", "--url", &urls]);
-    let mut follow = Running::start(&mut command, &shop.path("follow.log"));
-    let mut said = Vec::new();
-    for (round, nodes) in [[1, 2, 3], [2, 3, 2], [1, 2, 3]].into_iter().enumerate() {
-        for (call, node) in nodes.into_iter().enumerate() {
-            let word = format!("word{round}{call}");
-            // Waits for a leader: a retry of the call itself could log twice.
-            shop.cluster.http.get(shop.cluster.at(node, "/shop?policy&key=s")).must(TIMEOUT).await;
-            shop.cluster
-                .http
-                .get(shop.cluster.at(node, &format!("/~shop/?say={word}")))
-                .expect(200)
-                .await;
-            follow.prints(&word).await;
-            said.push(word);
-        }
-        if round == 0 {
-            shop.cluster.kill(1);
-            follow.prints("a node did not respond").await;
-        } else if round == 1 {
-            shop.cluster.restart(1);
-            shop.cluster.ready().await;
-        }
-    }
-    let printed = entries(&follow.output()).into_iter().filter(|entry| entry["kind"] == "log");
-    assert_eq!(
-        printed.map(|entry| entry["message"].as_str().unwrap().to_owned()).collect::<Vec<_>>(),
-        said
-    );
-
-    let before = shop.request("GET /-/buckets/shop/logs").bearer("s").expect(200).await;
-    for _ in 0..50 {
-        shop.request("GET /~shop/?say=a&flood=31").expect(200).await;
-    }
-    let path = format!(
-        "GET /-/buckets/shop/logs?format=json&cursor={}",
-        before.header("x-kvdb-cursor").unwrap()
-    );
-    let after = shop.request(&path).bearer("s").expect(200).await.json();
-    let (gap, rest) = after.as_array().unwrap().split_first().unwrap();
-    let dropped: usize =
-        gap["message"].as_str().unwrap().split(' ').next().unwrap().parse().unwrap();
-
-    assert!(gap["kind"] == "gap" && dropped + rest.len() == 1600, "{gap} and {}", rest.len());
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rejected_input_is_logged_once_without_its_value() {
     let shop = Shop::start("logs-input", Launch::of(1)).await;
     shop.push_main("kvdb.input({seats = 'integer'})").await;
@@ -142,4 +90,64 @@ async fn rejected_input_is_logged_once_without_its_value() {
     }
     let log = shop.ok("logs shop").stdout;
     assert!(log.matches("seats").count() == 1 && !log.contains("private"), "{log}");
+}
+
+mod ci {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn following_prints_each_line_once_across_a_restart_and_names_gaps() {
+        let mut shop = Shop::start("logs-follow", Launch::of(3)).await;
+        shop.push_main(NOISY).await;
+        let urls = shop.cluster.urls(&shop.cluster.ids()).join(",");
+        let mut command = shop.cluster.command(1);
+        command.args(["logs", "shop", "--follow", "--json", "--key", "s", "--url", &urls]);
+        let mut follow = Running::start(&mut command, &shop.path("follow.log"));
+        let mut said = Vec::new();
+        for (round, nodes) in [[1, 2, 3], [2, 3, 2], [1, 2, 3]].into_iter().enumerate() {
+            for (call, node) in nodes.into_iter().enumerate() {
+                let word = format!("word{round}{call}");
+                // Waits for a leader: a retry of the call itself could log twice.
+                shop.cluster
+                    .http
+                    .get(shop.cluster.at(node, "/shop?policy&key=s"))
+                    .must(TIMEOUT)
+                    .await;
+                shop.cluster
+                    .http
+                    .get(shop.cluster.at(node, &format!("/~shop/?say={word}")))
+                    .expect(200)
+                    .await;
+                follow.prints(&word).await;
+                said.push(word);
+            }
+            if round == 0 {
+                shop.cluster.kill(1);
+                follow.prints("a node did not respond").await;
+            } else if round == 1 {
+                shop.cluster.restart(1);
+                shop.cluster.ready().await;
+            }
+        }
+        let printed = entries(&follow.output()).into_iter().filter(|entry| entry["kind"] == "log");
+        assert_eq!(
+            printed.map(|entry| entry["message"].as_str().unwrap().to_owned()).collect::<Vec<_>>(),
+            said
+        );
+
+        let before = shop.request("GET /-/buckets/shop/logs").bearer("s").expect(200).await;
+        for _ in 0..50 {
+            shop.request("GET /~shop/?say=a&flood=31").expect(200).await;
+        }
+        let path = format!(
+            "GET /-/buckets/shop/logs?format=json&cursor={}",
+            before.header("x-kvdb-cursor").unwrap()
+        );
+        let after = shop.request(&path).bearer("s").expect(200).await.json();
+        let (gap, rest) = after.as_array().unwrap().split_first().unwrap();
+        let dropped: usize =
+            gap["message"].as_str().unwrap().split(' ').next().unwrap().parse().unwrap();
+
+        assert!(gap["kind"] == "gap" && dropped + rest.len() == 1600, "{gap} and {}", rest.len());
+    }
 }

@@ -53,43 +53,6 @@ async fn assert_hidden_everywhere(shop: &Shop, secret: &str, paths: &[String]) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn errors_of_every_length_hide_it_heavy() {
-    let mut random = fastrand::Rng::with_seed(6);
-    let long: String = (0..6000).map(|_| random.alphanumeric()).collect();
-    for (name, secret) in [("marker-errors", MARKER), ("marker-errors-long", &long)] {
-        let shop = start(name, secret).await;
-        let source = "local K = kvdb.secret('K')
-            local text = string.rep('.', tonumber(kvdb.var.pad)) .. string.rep(K, 8300 // #K + 1)
-            local ways = {
-                assert = function() assert(false, text) end,
-                error = function() error(text) end,
-                table = function() error({err = text}) end,
-                index = function() return (nil :: any)[text] end,
-                require = function() require(text) end,
-                json = function() error(kvdb.json.encode({text})) end,
-                log = function() kvdb.log(text) error('logged') end,
-            }
-            ways[kvdb.var.way]()";
-        let config = json!({"callable": {"api": {"run_as": "owner"}}});
-        let app = json!({"config": config, "scripts": {"api": {"source": source}}, "files": {}});
-        shop.push(&app).expect(200).await;
-        // The copies of the secret are twice as long as the longest message, and the padding moves each cut through one.
-        let leader = shop.cluster.status(shop.node).await.leader.unwrap();
-        for way in ["error", "json", "log", "assert", "table", "index", "require"] {
-            for pad in (0..secret.len()).step_by(secret.len() / 4) {
-                let path = format!("/shop/scripts/api?way={way}&pad={pad}");
-                let call = shop.cluster.http.post(shop.cluster.at(leader, &path), "").bearer("w");
-                assert_hidden(secret, &path, &call.expect(500).await.text());
-            }
-            assert_hidden(secret, way, &shop.ok("logs shop").stdout);
-        }
-        let reply = shop.request("POST /shop/scripts/api?way=error&pad=0").bearer("w").follow();
-        assert!(reply.expect(500).await.text().contains("[secret]"));
-        assert_hidden_everywhere(&shop, secret, &["/shop/scripts/api?failures".to_owned()]).await;
-    }
-}
-
 const ENQUEUE: &str = "local K = kvdb.secret('K')
     local function send(id, request, options)
         options.id, options.attempts = id, 1
@@ -191,4 +154,48 @@ async fn a_users_text_cannot_refer_to_a_secret() {
         .map(|sent| (sent.header("x-key").to_owned(), sent.body.clone()))
         .collect();
     assert_eq!(sent, vec![(MARKER.to_owned(), json!([text]).to_string()); 2]);
+}
+
+mod ci {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn errors_of_every_length_hide_it() {
+        let mut random = fastrand::Rng::with_seed(6);
+        let long: String = (0..6000).map(|_| random.alphanumeric()).collect();
+        for (name, secret) in [("marker-errors", MARKER), ("marker-errors-long", &long)] {
+            let shop = start(name, secret).await;
+            let source = "local K = kvdb.secret('K')
+            local text = string.rep('.', tonumber(kvdb.var.pad)) .. string.rep(K, 8300 // #K + 1)
+            local ways = {
+                assert = function() assert(false, text) end,
+                error = function() error(text) end,
+                table = function() error({err = text}) end,
+                index = function() return (nil :: any)[text] end,
+                require = function() require(text) end,
+                json = function() error(kvdb.json.encode({text})) end,
+                log = function() kvdb.log(text) error('logged') end,
+            }
+            ways[kvdb.var.way]()";
+            let config = json!({"callable": {"api": {"run_as": "owner"}}});
+            let app =
+                json!({"config": config, "scripts": {"api": {"source": source}}, "files": {}});
+            shop.push(&app).expect(200).await;
+            // The copies of the secret are twice as long as the longest message, and the padding moves each cut through one.
+            let leader = shop.cluster.status(shop.node).await.leader.unwrap();
+            for way in ["error", "json", "log", "assert", "table", "index", "require"] {
+                for pad in (0..secret.len()).step_by(secret.len() / 4) {
+                    let path = format!("/shop/scripts/api?way={way}&pad={pad}");
+                    let call =
+                        shop.cluster.http.post(shop.cluster.at(leader, &path), "").bearer("w");
+                    assert_hidden(secret, &path, &call.expect(500).await.text());
+                }
+                assert_hidden(secret, way, &shop.ok("logs shop").stdout);
+            }
+            let reply = shop.request("POST /shop/scripts/api?way=error&pad=0").bearer("w").follow();
+            assert!(reply.expect(500).await.text().contains("[secret]"));
+            assert_hidden_everywhere(&shop, secret, &["/shop/scripts/api?failures".to_owned()])
+                .await;
+        }
+    }
 }

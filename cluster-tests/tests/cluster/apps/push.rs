@@ -20,44 +20,6 @@ fn release(number: u64) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn callers_never_see_a_mixture_heavy() {
-    const RELEASES: u64 = 10;
-    let shop = Shop::start("app-mixture", Launch::of(3)).await;
-    let before = shop.revision().await;
-    assert_eq!(
-        shop.push(&release(0)).expect(200).await.json()["version"],
-        before + 1,
-        "one log entry"
-    );
-    let mut callers = JoinSet::new();
-    for caller in 0..64 {
-        let method = if caller % 2 == 0 { "GET" } else { "POST" };
-        let call = shop.cluster.http.call(method, shop.cluster.at(caller % 3 + 1, "/~shop/"));
-        callers.spawn(async move {
-            let (mut last, mut writes) = (0, 0);
-            while last < RELEASES {
-                let seen = call.clone().expect(200).await.text().parse().unwrap();
-                assert!(seen >= last, "release {seen} after {last}");
-                (last, writes) = (seen, writes + u64::from(method == "POST"));
-            }
-            writes
-        });
-    }
-    for number in 1..=RELEASES {
-        shop.push(&release(number)).expect(200).await;
-        assert_eq!(shop.request("GET /~shop/").expect(200).await.text(), number.to_string());
-    }
-    let writes: u64 = callers.join_all().await.into_iter().sum();
-    assert_eq!(shop.ok("get shop calls").stdout, writes.to_string());
-    assert_eq!(
-        shop.revision().await,
-        before + 1 + RELEASES + writes,
-        "one entry for each push and each write"
-    );
-    shop.cluster.agree().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pushed_scripts_are_private_unless_listed() {
     let shop = Shop::start("app-private", Launch::of(1)).await;
     let script = json!({"source": "kvdb.print(kvdb.set('k', 1) or 'wrote')"});
@@ -136,4 +98,46 @@ async fn a_rejected_push_names_its_cause_and_changes_nothing() {
         "files count towards quotas"
     );
     assert_eq!(shop.request("GET /~shop/").expect(200).await.text(), "old");
+}
+
+mod ci {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn callers_never_see_a_mixture() {
+        const RELEASES: u64 = 10;
+        let shop = Shop::start("app-mixture", Launch::of(3)).await;
+        let before = shop.revision().await;
+        assert_eq!(
+            shop.push(&release(0)).expect(200).await.json()["version"],
+            before + 1,
+            "one log entry"
+        );
+        let mut callers = JoinSet::new();
+        for caller in 0..64 {
+            let method = if caller % 2 == 0 { "GET" } else { "POST" };
+            let call = shop.cluster.http.call(method, shop.cluster.at(caller % 3 + 1, "/~shop/"));
+            callers.spawn(async move {
+                let (mut last, mut writes) = (0, 0);
+                while last < RELEASES {
+                    let seen = call.clone().expect(200).await.text().parse().unwrap();
+                    assert!(seen >= last, "release {seen} after {last}");
+                    (last, writes) = (seen, writes + u64::from(method == "POST"));
+                }
+                writes
+            });
+        }
+        for number in 1..=RELEASES {
+            shop.push(&release(number)).expect(200).await;
+            assert_eq!(shop.request("GET /~shop/").expect(200).await.text(), number.to_string());
+        }
+        let writes: u64 = callers.join_all().await.into_iter().sum();
+        assert_eq!(shop.ok("get shop calls").stdout, writes.to_string());
+        assert_eq!(
+            shop.revision().await,
+            before + 1 + RELEASES + writes,
+            "one entry for each push and each write"
+        );
+        shop.cluster.agree().await;
+    }
 }

@@ -140,35 +140,45 @@ async fn a_stream_sends_the_cookie_of_its_handler() {
     assert!(events.0.response.headers()["set-cookie"].as_bytes().starts_with(b"__Host-seen=1;"));
 }
 
-/// Other processes take most of the processors' time, and scripts that run long have the lowest priority.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_script_is_not_charged_for_the_time_that_it_waits_timed() {
-    let mut shop = Shop::start("edges-stalled", Launch::of(1).flag("--script-time-ms", 400)).await;
-    let mut scripts: Value =
-        (0..50).map(|n| (format!("m{n}"), json!({"source": format!("return {n}")}))).collect();
-    let main = "local sum = 0 for n = 0, 49 do sum += require(`m{n}`) end for i = 1, 1e6 do end kvdb.print(sum)";
-    scripts["api"] = json!({"source": main});
-    shop.push(&json!({"config": {"main": "api"}, "scripts": scripts, "files": {}}))
-        .expect(200)
-        .await;
-    let call = shop.request("GET /~shop/");
-    let calls = (0..4).map(|_| {
-        let call = call.clone();
-        tokio::spawn(async move {
-            for _ in 0..40 {
-                assert_eq!(call.clone().expect(200).await.text(), "1225");
+mod ci {
+    use super::*;
+
+    mod alone {
+        use super::*;
+
+        /// Other processes take most of the processors' time, and scripts that run long have the lowest priority.
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn a_script_is_not_charged_for_the_time_that_it_waits() {
+            let mut shop =
+                Shop::start("edges-stalled", Launch::of(1).flag("--script-time-ms", 400)).await;
+            let mut scripts: Value = (0..50)
+                .map(|n| (format!("m{n}"), json!({"source": format!("return {n}")})))
+                .collect();
+            let main = "local sum = 0 for n = 0, 49 do sum += require(`m{n}`) end for i = 1, 1e6 do end kvdb.print(sum)";
+            scripts["api"] = json!({"source": main});
+            shop.push(&json!({"config": {"main": "api"}, "scripts": scripts, "files": {}}))
+                .expect(200)
+                .await;
+            let call = shop.request("GET /~shop/");
+            let calls = (0..4).map(|_| {
+                let call = call.clone();
+                tokio::spawn(async move {
+                    for _ in 0..40 {
+                        assert_eq!(call.clone().expect(200).await.text(), "1225");
+                    }
+                })
+            });
+            let calls: Vec<_> = calls.collect();
+            // A stopped process is the extreme of a busy machine.
+            for _ in 0..4 {
+                tokio::time::sleep(Duration::from_millis(30)).await;
+                shop.cluster.pause(1);
+                tokio::time::sleep(Duration::from_millis(600)).await;
+                shop.cluster.resume(1);
             }
-        })
-    });
-    let calls: Vec<_> = calls.collect();
-    // A stopped process is the extreme of a busy machine.
-    for _ in 0..4 {
-        tokio::time::sleep(Duration::from_millis(30)).await;
-        shop.cluster.pause(1);
-        tokio::time::sleep(Duration::from_millis(600)).await;
-        shop.cluster.resume(1);
-    }
-    for call in calls {
-        call.await.unwrap();
+            for call in calls {
+                call.await.unwrap();
+            }
+        }
     }
 }

@@ -185,19 +185,6 @@ async fn watch_reruns_and_an_interrupt_cleans_up() {
 }
 
 #[test]
-fn the_example_apps_pass_their_tests_heavy() {
-    let project = Project::new("test-examples");
-    for name in ["board", "conduit", "rooms", "seats/db", "tracker", "wholesale"] {
-        let example = Scenario::checkout().join("deploy/examples").join(name);
-        for command in ["check", "test"] {
-            let output = CliOutput::of(project.command(command).arg(&example));
-            let printed = output.stdout + &output.stderr;
-            assert!(output.success && !printed.contains("warning:"), "{name}: {printed}");
-        }
-    }
-}
-
-#[test]
 fn tests_see_what_a_client_would() {
     let tests = r#"
         test("clock and keys", function(t)
@@ -222,4 +209,21 @@ fn tests_see_what_a_client_would() {
         false,
         &["1 passed, 2 failed", "kvdb.json.empty_array", "default limit of 10000 keys"],
     );
+}
+
+mod ci {
+    use super::*;
+
+    #[test]
+    fn the_example_apps_pass_their_tests() {
+        let project = Project::new("test-examples");
+        for name in ["board", "conduit", "rooms", "seats/db", "tracker", "wholesale"] {
+            let example = Scenario::checkout().join("deploy/examples").join(name);
+            for command in ["check", "test"] {
+                let output = CliOutput::of(project.command(command).arg(&example));
+                let printed = output.stdout + &output.stderr;
+                assert!(output.success && !printed.contains("warning:"), "{name}: {printed}");
+            }
+        }
+    }
 }

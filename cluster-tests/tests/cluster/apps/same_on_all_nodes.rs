@@ -106,48 +106,71 @@ async fn exchange(url: String, request: Vec<u8>) -> (Vec<String>, String) {
     (lines, body.split("request id").next().unwrap().to_owned())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leader_and_followers_respond_alike_sized_heavy() {
-    let mut shop = Shop::start("same-on-all-nodes", Launch::of(3)).await;
-    let config = json!({"main": "api", "get_writes": ["/w/"]});
-    shop.push(&json!({"config": config, "scripts": {"api": {"source": ECHO}}, "files": {}}))
-        .expect(200)
-        .await;
-    shop.bind().await;
-    let (leader, mut random) = (shop.cluster.leader().await, Rng::with_seed(44));
-    let requests: Vec<_> = (0..sized(120, 300)).map(|_| generate(&mut random)).collect();
-    let mut expected = Vec::new();
-    for request in &requests {
-        expected.push(exchange(shop.cluster.url(leader).to_owned(), request.clone()).await);
-    }
-    let mut statuses = BTreeMap::<_, usize>::new();
-    expected.iter().for_each(|(head, _)| *statuses.entry(head[0].as_str()).or_default() += 1);
-    assert!(statuses["HTTP/1.1 200 OK"] > requests.len() / 3 && statuses.len() > 3, "{statuses:?}");
+mod ci {
+    use super::*;
 
-    // A follower forwards singly while its stream of batches opens, as after its start.
-    let (mut forwarded, mut singly) = (0, 0);
-    for (follower, at_once) in shop.cluster.others(leader).into_iter().zip([1, 60]) {
-        for (requests, expected) in requests.chunks(60).zip(expected.chunks(60)) {
-            shop.cluster.stop(follower).await;
-            shop.cluster.restart(follower);
-            shop.cluster.ready().await;
-            for (requests, expected) in requests.chunks(at_once).zip(expected.chunks(at_once)) {
-                let mut calls = JoinSet::new();
-                for (request, expected) in requests.iter().cloned().zip(expected.iter().cloned()) {
-                    let url = shop.cluster.url(follower).to_owned();
-                    calls.spawn(async move {
-                        let text = String::from_utf8_lossy(&request).into_owned();
-                        assert_eq!(exchange(url, request).await, expected, "{text}");
-                    });
-                }
-                calls.join_all().await;
+    mod sized {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn leader_and_followers_respond_alike() {
+            let mut shop = Shop::start("same-on-all-nodes", Launch::of(3)).await;
+            let config = json!({"main": "api", "get_writes": ["/w/"]});
+            shop.push(
+                &json!({"config": config, "scripts": {"api": {"source": ECHO}}, "files": {}}),
+            )
+            .expect(200)
+            .await;
+            shop.bind().await;
+            let (leader, mut random) = (shop.cluster.leader().await, Rng::with_seed(44));
+            let requests: Vec<_> = (0..sized(120, 300)).map(|_| generate(&mut random)).collect();
+            let mut expected = Vec::new();
+            for request in &requests {
+                expected.push(exchange(shop.cluster.url(leader).to_owned(), request.clone()).await);
             }
-            let count = async |series| shop.cluster.metric(follower, series).await.unwrap_or(0);
-            forwarded += count("kvdb_http_forwards_total").await;
-            singly += count("kvdb_http_unbatched_forwards_total").await;
+            let mut statuses = BTreeMap::<_, usize>::new();
+            expected
+                .iter()
+                .for_each(|(head, _)| *statuses.entry(head[0].as_str()).or_default() += 1);
+            assert!(
+                statuses["HTTP/1.1 200 OK"] > requests.len() / 3 && statuses.len() > 3,
+                "{statuses:?}"
+            );
+
+            // A follower forwards singly while its stream of batches opens, as after its start.
+            let (mut forwarded, mut singly) = (0, 0);
+            for (follower, at_once) in shop.cluster.others(leader).into_iter().zip([1, 60]) {
+                for (requests, expected) in requests.chunks(60).zip(expected.chunks(60)) {
+                    shop.cluster.stop(follower).await;
+                    shop.cluster.restart(follower);
+                    shop.cluster.ready().await;
+                    for (requests, expected) in
+                        requests.chunks(at_once).zip(expected.chunks(at_once))
+                    {
+                        let mut calls = JoinSet::new();
+                        for (request, expected) in
+                            requests.iter().cloned().zip(expected.iter().cloned())
+                        {
+                            let url = shop.cluster.url(follower).to_owned();
+                            calls.spawn(async move {
+                                let text = String::from_utf8_lossy(&request).into_owned();
+                                assert_eq!(exchange(url, request).await, expected, "{text}");
+                            });
+                        }
+                        calls.join_all().await;
+                    }
+                    let count =
+                        async |series| shop.cluster.metric(follower, series).await.unwrap_or(0);
+                    forwarded += count("kvdb_http_forwards_total").await;
+                    singly += count("kvdb_http_unbatched_forwards_total").await;
+                }
+            }
+            shop.scenario.figure("forwarded, and singly", format!("{forwarded}, {singly}"));
+            assert!(
+                singly > 0 && forwarded > singly,
+                "{singly} of {forwarded} were forwarded singly"
+            );
+            assert_eq!(shop.cluster.leader().await, leader);
         }
     }
-    shop.scenario.figure("forwarded, and singly", format!("{forwarded}, {singly}"));
-    assert!(singly > 0 && forwarded > singly, "{singly} of {forwarded} were forwarded singly");
-    assert_eq!(shop.cluster.leader().await, leader);
 }

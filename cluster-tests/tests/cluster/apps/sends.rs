@@ -82,21 +82,6 @@ async fn a_request_is_sent_after_its_commit_and_its_reply_runs_once() {
     assert!(keys[0] != keys[1] && keys[1] == keys[2], "{keys:?}");
 }
 
-/// Each endpoint has one job more than it may send at once, so its lane is scanned while the others are being settled.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_retry_is_missed_when_many_sends_end_together_heavy() {
-    let (shop, receiver) = start("sends-together", allowing(1), REPLY).await;
-    let endpoint = json!({"url": receiver.url, "concurrency": 4});
-    let endpoints: serde_json::Map<_, _> =
-        (1..=16).map(|i| (format!("e{i}"), endpoint.clone())).collect();
-    let send =
-        "for i = 1, 16 do for j = 1, 5 do kvdb.send(`e{i}`, {path = `/once/{i}/{j}`}) end end";
-    shop.push_jobs(json!({"endpoints": endpoints}), &[], &[("send", send)]).await;
-    shop.post("send").await;
-    shop.keys_at(0).await;
-    assert_eq!(receiver.requests("/once").len(), 2 * 16 * 5);
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failing_reply_does_not_send_again() {
     let reply = (
@@ -146,80 +131,6 @@ async fn an_endpoint_that_hangs_blocks_no_other() {
     receiver.release();
     shop.keys_at(0).await;
     assert_eq!(receiver.requests("/hang").len(), 100);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_leader_repeats_an_open_request_unless_it_is_at_most_once_heavy() {
-    let (mut shop, receiver) = start("sends-leader", allowing(3), REPLY).await;
-    let leader = shop.cluster.leader().await;
-    shop.post("send?to=short&path=hang/again&id=again&reply=reply").await;
-    shop.post("send?to=short&path=hang/single&id=single&reply=reply&attempts=1").await;
-    arrive(&receiver, "/hang", 2).await;
-    shop.cluster.kill(leader);
-    receiver.release();
-    assert_eq!(shop.keys_at(0).await, "again:200=1 single:0=1");
-    let again = receiver.requests("/hang/again");
-    assert_eq!((again.len(), receiver.requests("/hang/single").len()), (2, 1));
-    assert_eq!(again[0].header("idempotency-key"), again[1].header("idempotency-key"));
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rolling_restart_and_a_transfer_send_nothing_twice_timed() {
-    let mut shop = Shop::start("sends-rolling", allowing(3)).await;
-    let receiver = Receiver::start("127.0.0.1", status).await;
-    let endpoint =
-        json!({"url": receiver.url, "headers": {"x-delay-ms": "500"}, "concurrency": 32});
-    // Every second send is at most once, and would end with status 0.
-    let send = "for n = 1, 5 do kvdb.send('a', {path = '/200', json = {kvdb.var.id, n}}, {reply = 'reply', args = 'sent', attempts = 1 + n % 2}) end";
-    shop.push_jobs(json!({"endpoints": {"a": endpoint}}), &[REPLY], &[("send", send)]).await;
-    let (stop, stopped) = tokio::sync::watch::channel(false);
-    let (http, urls) = (shop.cluster.http.clone(), shop.cluster.urls(&[1, 2, 3]));
-    let load = tokio::spawn(async move {
-        let (mut calls, mut ticks) = (0, tokio::time::interval(Duration::from_millis(100)));
-        for url in urls.iter().cycle().take_while(|_| !*stopped.borrow()) {
-            let call = http.post(format!("{url}/~shop/send?id={calls}"), "");
-            let reply = call.header("idempotency-key", &calls.to_string()).send().await;
-            if reply.is_ok_and(|reply| reply.status < 300) {
-                calls += 1;
-                ticks.tick().await;
-            }
-        }
-        calls
-    });
-    for restarts in [true, true, true, false] {
-        arrive(&receiver, "/200", receiver.requests("").len() + 50).await;
-        let leader = shop.cluster.leader().await;
-        if restarts {
-            assert!(shop.cluster.stop(leader).await.success());
-            shop.cluster.restart(leader);
-            shop.cluster.ready().await;
-        } else {
-            shop.ok(&format!("cluster transfer {}", shop.cluster.others(leader)[0]));
-        }
-    }
-    arrive(&receiver, "/200", receiver.requests("").len() + 50).await;
-    stop.send_replace(true);
-    let sends = 5 * load.await.unwrap();
-    assert_eq!(shop.keys_at(0).await, format!("sent:200={sends}"));
-    let requests = receiver.requests("");
-    assert_eq!(
-        (requests.len(), requests.iter().filter(|sent| sent.repeats > 0).count()),
-        (sends, 0)
-    );
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_single_node_settles_its_sends_before_it_stops_timed() {
-    let (mut shop, receiver) = start("sends-single", allowing(1), REPLY).await;
-    shop.post("send?path=hang&id=x&reply=reply&attempts=1").await;
-    arrive(&receiver, "/hang", 1).await;
-    let release = async {
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        receiver.release();
-    };
-    assert!(tokio::join!(shop.cluster.stop(1), release).0.success());
-    shop.cluster.restart(1);
-    assert_eq!(shop.keys_at(0).await, "x:200=1");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -284,4 +195,102 @@ async fn a_secret_in_a_url_arrives_whole() {
         shop.push(&app).expect(400).await;
     }
     assert!(shop.ok("secret remove shop U").stderr.contains("endpoint `a` will fail"));
+}
+
+mod ci {
+    use super::*;
+
+    /// Each endpoint has one job more than it may send at once, so its lane is scanned while the others are being settled.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn no_retry_is_missed_when_many_sends_end_together() {
+        let (shop, receiver) = start("sends-together", allowing(1), REPLY).await;
+        let endpoint = json!({"url": receiver.url, "concurrency": 4});
+        let endpoints: serde_json::Map<_, _> =
+            (1..=16).map(|i| (format!("e{i}"), endpoint.clone())).collect();
+        let send =
+            "for i = 1, 16 do for j = 1, 5 do kvdb.send(`e{i}`, {path = `/once/{i}/{j}`}) end end";
+        shop.push_jobs(json!({"endpoints": endpoints}), &[], &[("send", send)]).await;
+        shop.post("send").await;
+        shop.keys_at(0).await;
+        assert_eq!(receiver.requests("/once").len(), 2 * 16 * 5);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_new_leader_repeats_an_open_request_unless_it_is_at_most_once() {
+        let (mut shop, receiver) = start("sends-leader", allowing(3), REPLY).await;
+        let leader = shop.cluster.leader().await;
+        shop.post("send?to=short&path=hang/again&id=again&reply=reply").await;
+        shop.post("send?to=short&path=hang/single&id=single&reply=reply&attempts=1").await;
+        arrive(&receiver, "/hang", 2).await;
+        shop.cluster.kill(leader);
+        receiver.release();
+        assert_eq!(shop.keys_at(0).await, "again:200=1 single:0=1");
+        let again = receiver.requests("/hang/again");
+        assert_eq!((again.len(), receiver.requests("/hang/single").len()), (2, 1));
+        assert_eq!(again[0].header("idempotency-key"), again[1].header("idempotency-key"));
+    }
+
+    mod alone {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn a_rolling_restart_and_a_transfer_send_nothing_twice() {
+            let mut shop = Shop::start("sends-rolling", allowing(3)).await;
+            let receiver = Receiver::start("127.0.0.1", status).await;
+            let endpoint =
+                json!({"url": receiver.url, "headers": {"x-delay-ms": "500"}, "concurrency": 32});
+            // Every second send is at most once, and would end with status 0.
+            let send = "for n = 1, 5 do kvdb.send('a', {path = '/200', json = {kvdb.var.id, n}}, {reply = 'reply', args = 'sent', attempts = 1 + n % 2}) end";
+            shop.push_jobs(json!({"endpoints": {"a": endpoint}}), &[REPLY], &[("send", send)])
+                .await;
+            let (stop, stopped) = tokio::sync::watch::channel(false);
+            let (http, urls) = (shop.cluster.http.clone(), shop.cluster.urls(&[1, 2, 3]));
+            let load = tokio::spawn(async move {
+                let (mut calls, mut ticks) = (0, tokio::time::interval(Duration::from_millis(100)));
+                for url in urls.iter().cycle().take_while(|_| !*stopped.borrow()) {
+                    let call = http.post(format!("{url}/~shop/send?id={calls}"), "");
+                    let reply = call.header("idempotency-key", &calls.to_string()).send().await;
+                    if reply.is_ok_and(|reply| reply.status < 300) {
+                        calls += 1;
+                        ticks.tick().await;
+                    }
+                }
+                calls
+            });
+            for restarts in [true, true, true, false] {
+                arrive(&receiver, "/200", receiver.requests("").len() + 50).await;
+                let leader = shop.cluster.leader().await;
+                if restarts {
+                    assert!(shop.cluster.stop(leader).await.success());
+                    shop.cluster.restart(leader);
+                    shop.cluster.ready().await;
+                } else {
+                    shop.ok(&format!("cluster transfer {}", shop.cluster.others(leader)[0]));
+                }
+            }
+            arrive(&receiver, "/200", receiver.requests("").len() + 50).await;
+            stop.send_replace(true);
+            let sends = 5 * load.await.unwrap();
+            assert_eq!(shop.keys_at(0).await, format!("sent:200={sends}"));
+            let requests = receiver.requests("");
+            assert_eq!(
+                (requests.len(), requests.iter().filter(|sent| sent.repeats > 0).count()),
+                (sends, 0)
+            );
+        }
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn a_single_node_settles_its_sends_before_it_stops() {
+            let (mut shop, receiver) = start("sends-single", allowing(1), REPLY).await;
+            shop.post("send?path=hang&id=x&reply=reply&attempts=1").await;
+            arrive(&receiver, "/hang", 1).await;
+            let release = async {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                receiver.release();
+            };
+            assert!(tokio::join!(shop.cluster.stop(1), release).0.success());
+            shop.cluster.restart(1);
+            assert_eq!(shop.keys_at(0).await, "x:200=1");
+        }
+    }
 }

@@ -53,44 +53,6 @@ async fn the_tools_run_triggers_and_copies_carry_them_without_firing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_looping_trigger_is_reported_and_a_push_replaces_it_heavy() {
-    let mut shop = shop("trigger-loop", Launch::of(3).flag("--script-time-ms", 300)).await;
-    let (leader, follower) = (shop.cluster.leader().await, shop.cluster.followers().await[0]);
-    shop.cluster.create_bucket(leader, "other", "secret_key=s").await;
-    shop.write(
-        "app/scripts/check.luau",
-        "for change in kvdb.changes() do while change.key ~= 'user:1' or change.old do end end",
-    );
-    shop.ok("push shop app");
-    shop.ok("set shop user:1 kept --ttl 0.2");
-    let put = |path: &str| shop.cluster.http.put(shop.cluster.at(follower, path), "1").bearer("s");
-    let (looping, other) =
-        tokio::join!(put("/shop/user:2").expect(500), put("/other/k").expect(200));
-    assert!(looping.text().contains("limit"), "{looping} {other}");
-    until("the reports", TIMEOUT, async || {
-        let postponed = shop.cluster.metric(leader, "kvdb_expiry_postponements_total").await;
-        let warning = shop.cluster.metric(leader, r#"kvdb_warning{kind="trigger_fails"}"#).await;
-        holds(postponed > Some(0) && warning == Some(1), || format!("{postponed:?} {warning:?}"))
-    })
-    .await;
-    assert!(shop.ok("logs shop").stdout.contains("is postponed"));
-    let usage = shop.request("GET /-/buckets/shop/usage").bearer("s").expect(200).await.text();
-    assert!(usage.contains(r#""kind":"script","name":"check""#), "{usage}");
-    shop.write(
-        "app/scripts/check.luau",
-        "for change in kvdb.changes() do kvdb.set('last', change.old) end",
-    );
-    shop.ok("push shop app");
-    until("the postponed expiry", TIMEOUT, async || {
-        let reply =
-            shop.request("GET /shop/last").bearer("s").send().await.map_err(|own| own.reason)?;
-        holds(reply.text() == "kept", || reply.to_string())
-    })
-    .await;
-    shop.cluster.agree().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_prefix_deletion_takes_smaller_pages_if_its_trigger_writes_too_much() {
     let shop = shop("trigger-pages", Launch::of(1)).await;
     shop.write("rows.csv", format!("a,b\n{}", "1,2\n".repeat(20)));
@@ -113,4 +75,54 @@ async fn a_prefix_deletion_takes_smaller_pages_if_its_trigger_writes_too_much() 
         shop.ok("list shop").stdout.lines().map(|key| &key[..3]).collect::<Vec<_>>(),
         ["old"; 20]
     );
+}
+
+mod ci {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_looping_trigger_is_reported_and_a_push_replaces_it() {
+        let mut shop = shop("trigger-loop", Launch::of(3).flag("--script-time-ms", 300)).await;
+        let (leader, follower) = (shop.cluster.leader().await, shop.cluster.followers().await[0]);
+        shop.cluster.create_bucket(leader, "other", "secret_key=s").await;
+        shop.write(
+            "app/scripts/check.luau",
+            "for change in kvdb.changes() do while change.key ~= 'user:1' or change.old do end end",
+        );
+        shop.ok("push shop app");
+        shop.ok("set shop user:1 kept --ttl 0.2");
+        let put =
+            |path: &str| shop.cluster.http.put(shop.cluster.at(follower, path), "1").bearer("s");
+        let (looping, other) =
+            tokio::join!(put("/shop/user:2").expect(500), put("/other/k").expect(200));
+        assert!(looping.text().contains("limit"), "{looping} {other}");
+        until("the reports", TIMEOUT, async || {
+            let postponed = shop.cluster.metric(leader, "kvdb_expiry_postponements_total").await;
+            let warning =
+                shop.cluster.metric(leader, r#"kvdb_warning{kind="trigger_fails"}"#).await;
+            holds(postponed > Some(0) && warning == Some(1), || {
+                format!("{postponed:?} {warning:?}")
+            })
+        })
+        .await;
+        assert!(shop.ok("logs shop").stdout.contains("is postponed"));
+        let usage = shop.request("GET /-/buckets/shop/usage").bearer("s").expect(200).await.text();
+        assert!(usage.contains(r#""kind":"script","name":"check""#), "{usage}");
+        shop.write(
+            "app/scripts/check.luau",
+            "for change in kvdb.changes() do kvdb.set('last', change.old) end",
+        );
+        shop.ok("push shop app");
+        until("the postponed expiry", TIMEOUT, async || {
+            let reply = shop
+                .request("GET /shop/last")
+                .bearer("s")
+                .send()
+                .await
+                .map_err(|own| own.reason)?;
+            holds(reply.text() == "kept", || reply.to_string())
+        })
+        .await;
+        shop.cluster.agree().await;
+    }
 }

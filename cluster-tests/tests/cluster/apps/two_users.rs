@@ -23,44 +23,6 @@ fn order(identity: &str, work: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_recorded_response_goes_only_to_its_caller_sized_timed() {
-    let shop = Shop::start("two-users-records", Launch::of(3)).await;
-    shop.bind().await;
-    // A call that hashes a password runs twice, and takes another path to its record.
-    let hashing = IDENTITIES.into_iter().take(sized(1, IDENTITIES.len()));
-    let hashing = hashing.map(|identity| (identity, "kvdb.password.hash(user)"));
-    let cases = IDENTITIES.into_iter().map(|identity| (identity, "")).chain(hashing);
-    for (number, ((identity, header, prefix), work)) in cases.enumerate() {
-        let script = json!({"source": order(identity, work)});
-        let scripts = json!({"api": script, "order": script, "auth": {"source": AUTH}});
-        let config = json!({"main": "api", "callable": {"order": {"run_as": "owner"}}});
-        shop.push(&json!({"config": config, "scripts": scripts, "files": {}})).expect(200).await;
-        let mut ways = vec![shop.on_host("POST /")];
-        if !["authorization", "cookie"].contains(&header) {
-            let direct = shop.request("POST /shop/scripts/order").bearer("w").follow();
-            ways.extend([shop.request("POST /~shop/"), direct]);
-        }
-        for (way, call) in ways.into_iter().enumerate() {
-            let (ann, case) = (format!("ann-{number}-{way}"), format!("{identity}, way {way}"));
-            let call = call.header("idempotency-key", &format!("order-{number}-{way}"));
-            let as_user = |user: &str| call.clone().header(header, &format!("{prefix}{user}"));
-            let first = as_user(&ann).header("traceparent", "1").expect(200).await;
-            assert_eq!(first.json(), json!({"user": ann, "order": 1}), "{case}");
-            for other in [as_user("bob"), call.clone()] {
-                let reply = other.send().await.ok().unwrap();
-                assert!(reply.status == 422 && !reply.text().contains(&ann), "{case}: {reply}");
-            }
-            let retry = as_user(&ann).header("traceparent", "2").expect(200).await;
-            assert_eq!(
-                (retry.header("idempotency-replayed"), &retry.body),
-                (Some("true"), &first.body)
-            );
-        }
-    }
-    assert!(!shop.keys_at(0).await.contains("bob"));
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_line_of_a_batch_goes_only_to_its_caller() {
     let shop = Shop::start("two-users-batch", Launch::of(3)).await;
     let source = order("kvdb.req.headers['x-api-key']", "");
@@ -149,6 +111,63 @@ async fn a_guard_sees_the_path_that_the_router_sees() {
             let reply = shop.request(&format!("{method} /~shop/{path}")).send().await.ok().unwrap();
             let has_slash = path.contains('/');
             assert_eq!(reply.status, if has_slash { 401 } else { 404 }, "{method} {path}: {reply}");
+        }
+    }
+}
+
+mod ci {
+    use super::*;
+
+    mod alone {
+        use super::*;
+
+        mod sized {
+            use super::*;
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn a_recorded_response_goes_only_to_its_caller() {
+                let shop = Shop::start("two-users-records", Launch::of(3)).await;
+                shop.bind().await;
+                // A call that hashes a password runs twice, and takes another path to its record.
+                let hashing = IDENTITIES.into_iter().take(sized(1, IDENTITIES.len()));
+                let hashing = hashing.map(|identity| (identity, "kvdb.password.hash(user)"));
+                let cases = IDENTITIES.into_iter().map(|identity| (identity, "")).chain(hashing);
+                for (number, ((identity, header, prefix), work)) in cases.enumerate() {
+                    let script = json!({"source": order(identity, work)});
+                    let scripts = json!({"api": script, "order": script, "auth": {"source": AUTH}});
+                    let config = json!({"main": "api", "callable": {"order": {"run_as": "owner"}}});
+                    shop.push(&json!({"config": config, "scripts": scripts, "files": {}}))
+                        .expect(200)
+                        .await;
+                    let mut ways = vec![shop.on_host("POST /")];
+                    if !["authorization", "cookie"].contains(&header) {
+                        let direct = shop.request("POST /shop/scripts/order").bearer("w").follow();
+                        ways.extend([shop.request("POST /~shop/"), direct]);
+                    }
+                    for (way, call) in ways.into_iter().enumerate() {
+                        let (ann, case) =
+                            (format!("ann-{number}-{way}"), format!("{identity}, way {way}"));
+                        let call = call.header("idempotency-key", &format!("order-{number}-{way}"));
+                        let as_user =
+                            |user: &str| call.clone().header(header, &format!("{prefix}{user}"));
+                        let first = as_user(&ann).header("traceparent", "1").expect(200).await;
+                        assert_eq!(first.json(), json!({"user": ann, "order": 1}), "{case}");
+                        for other in [as_user("bob"), call.clone()] {
+                            let reply = other.send().await.ok().unwrap();
+                            assert!(
+                                reply.status == 422 && !reply.text().contains(&ann),
+                                "{case}: {reply}"
+                            );
+                        }
+                        let retry = as_user(&ann).header("traceparent", "2").expect(200).await;
+                        assert_eq!(
+                            (retry.header("idempotency-replayed"), &retry.body),
+                            (Some("true"), &first.body)
+                        );
+                    }
+                }
+                assert!(!shop.keys_at(0).await.contains("bob"));
+            }
         }
     }
 }

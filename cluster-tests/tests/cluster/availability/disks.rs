@@ -11,17 +11,6 @@ use cluster_tests::wait::{self, holds};
 use super::fixture::{Fixture, PATIENCE, assert_within, with_tls};
 use super::writers::Writers;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writes_resume_when_the_leaders_disk_hangs_timed() {
-    survives_a_hung_leader(&Scenario::begin("hung-leader"), Launch::of(3)).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writes_resume_when_the_leaders_disk_hangs_with_tls_and_five_voters_timed_nightly() {
-    let scenario = Scenario::begin("hung-leader-tls");
-    survives_a_hung_leader(&scenario, with_tls(&scenario, 5)).await;
-}
-
 async fn survives_a_hung_leader(scenario: &Scenario, launch: Launch) {
     let mut fixture = Fixture::start(scenario, launch).await;
     let (hung, term) = (fixture.leader, fixture.term().await);
@@ -57,33 +46,6 @@ async fn survives_a_hung_leader(scenario: &Scenario, launch: Launch) {
     assert_eq!(fixture.get(hung, "/b/k").expect(200).await.text(), "new");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_is_elected_while_syncs_take_450_ms_timed_nightly() {
-    let scenario = Scenario::begin("slow-election");
-    let mut fixture = Fixture::start(&scenario, Launch::of(3)).await;
-    for id in fixture.cluster.ids() {
-        fixture.shim.delay_syncs(id, Duration::from_millis(450));
-    }
-    fixture.put(fixture.leader, "k").expect(200).await;
-    let killed = fixture.kill_leader();
-    let successor = fixture.until_one_leads(&fixture.followers).await;
-    assert_within(&scenario, "new leader", killed.elapsed(), 6);
-    fixture.until_written(successor).await;
-    assert_within(&scenario, "first write", killed.elapsed(), 8);
-}
-
-/// Each node looks stalled at the end of a sync, and sound at the start of the next.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_does_not_circle_when_all_disks_are_slow_sized_timed_nightly() {
-    let scenario = Scenario::begin("all-slow");
-    keeps_its_leader(&scenario, |id| Duration::from_millis(3500 + 400 * id), sized(15, 30)).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_does_not_circle_when_all_disks_hang_sized_timed_nightly() {
-    keeps_its_leader(&Scenario::begin("all-hung"), |_| Duration::MAX, sized(8, 30)).await;
-}
-
 async fn keeps_its_leader(scenario: &Scenario, delay: fn(u64) -> Duration, seconds: u64) {
     let mut fixture = Fixture::start(scenario, Launch::of(3)).await;
     let (ids, term) = (fixture.cluster.ids(), fixture.term().await);
@@ -100,22 +62,6 @@ async fn keeps_its_leader(scenario: &Scenario, delay: fn(u64) -> Duration, secon
     scenario.figure("new terms", elections);
     // The leader may notice its own stall before it learns of the others'.
     assert!(elections <= 1);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_with_a_hung_sync_is_reported_until_it_recovers_timed_nightly() {
-    let scenario = Scenario::begin("stalled-follower");
-    let mut fixture = Fixture::start(&scenario, Launch::of(3)).await;
-    let hung = fixture.followers[0];
-    reports_a_stall(&scenario, &mut fixture, hung).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_with_a_hung_sync_is_reported_until_it_recovers_timed_nightly() {
-    let scenario = Scenario::begin("stalled-leader");
-    let mut fixture = Fixture::start(&scenario, Launch::of(3)).await;
-    let hung = fixture.leader;
-    reports_a_stall(&scenario, &mut fixture, hung).await;
 }
 
 async fn reports_a_stall(scenario: &Scenario, fixture: &mut Fixture, hung: u64) {
@@ -151,4 +97,84 @@ async fn reports_a_stall(scenario: &Scenario, fixture: &mut Fixture, hung: u64) 
     fixture.transfer(leader, hung).await;
     fixture.until_written(hung).await;
     assert_eq!(fixture.cluster.leader().await, hung);
+}
+
+mod ci {
+    use super::*;
+
+    mod alone {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn writes_resume_when_the_leaders_disk_hangs() {
+            survives_a_hung_leader(&Scenario::begin("hung-leader"), Launch::of(3)).await;
+        }
+    }
+}
+
+mod nightly {
+    use super::*;
+
+    mod alone {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn writes_resume_when_the_leaders_disk_hangs_with_tls_and_five_voters() {
+            let scenario = Scenario::begin("hung-leader-tls");
+            survives_a_hung_leader(&scenario, with_tls(&scenario, 5)).await;
+        }
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn a_leader_is_elected_while_syncs_take_450_ms() {
+            let scenario = Scenario::begin("slow-election");
+            let mut fixture = Fixture::start(&scenario, Launch::of(3)).await;
+            for id in fixture.cluster.ids() {
+                fixture.shim.delay_syncs(id, Duration::from_millis(450));
+            }
+            fixture.put(fixture.leader, "k").expect(200).await;
+            let killed = fixture.kill_leader();
+            let successor = fixture.until_one_leads(&fixture.followers).await;
+            assert_within(&scenario, "new leader", killed.elapsed(), 6);
+            fixture.until_written(successor).await;
+            assert_within(&scenario, "first write", killed.elapsed(), 8);
+        }
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn a_follower_with_a_hung_sync_is_reported_until_it_recovers() {
+            let scenario = Scenario::begin("stalled-follower");
+            let mut fixture = Fixture::start(&scenario, Launch::of(3)).await;
+            let hung = fixture.followers[0];
+            reports_a_stall(&scenario, &mut fixture, hung).await;
+        }
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn a_leader_with_a_hung_sync_is_reported_until_it_recovers() {
+            let scenario = Scenario::begin("stalled-leader");
+            let mut fixture = Fixture::start(&scenario, Launch::of(3)).await;
+            let hung = fixture.leader;
+            reports_a_stall(&scenario, &mut fixture, hung).await;
+        }
+
+        mod sized {
+            use super::*;
+
+            /// Each node looks stalled at the end of a sync, and sound at the start of the next.
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn leadership_does_not_circle_when_all_disks_are_slow() {
+                let scenario = Scenario::begin("all-slow");
+                keeps_its_leader(
+                    &scenario,
+                    |id| Duration::from_millis(3500 + 400 * id),
+                    sized(15, 30),
+                )
+                .await;
+            }
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn leadership_does_not_circle_when_all_disks_hang() {
+                keeps_its_leader(&Scenario::begin("all-hung"), |_| Duration::MAX, sized(8, 30))
+                    .await;
+            }
+        }
+    }
 }

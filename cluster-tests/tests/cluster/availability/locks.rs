@@ -9,20 +9,6 @@ use cluster_tests::scenario::Scenario;
 use super::fixture::Fixture;
 use crate::lock_command::Locker;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_holder_outlasts_a_killed_leader_at_100_ms_timed_nightly() {
-    holds_through(&Scenario::begin("lock-leader-killed"), |fixture| _ = fixture.kill_leader())
-        .await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_holder_outlasts_a_frozen_leader_at_100_ms_timed() {
-    holds_through(&Scenario::begin("lock-leader-frozen"), |fixture| {
-        fixture.cluster.pause(fixture.leader)
-    })
-    .await;
-}
-
 async fn holds_through(scenario: &Scenario, fault: fn(&mut Fixture)) {
     let link = Link::delayed(Duration::from_millis(100));
     let mut fixture = Fixture::start_over(scenario, Launch::of(3), link).await;
@@ -35,4 +21,36 @@ async fn holds_through(scenario: &Scenario, fault: fn(&mut Fixture)) {
     holder.read("due").await;
     fault(&mut fixture);
     assert_eq!(holder.code().await, Some(0));
+}
+
+mod ci {
+    use super::*;
+
+    mod alone {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn a_holder_outlasts_a_frozen_leader_at_100_ms() {
+            holds_through(&Scenario::begin("lock-leader-frozen"), |fixture| {
+                fixture.cluster.pause(fixture.leader)
+            })
+            .await;
+        }
+    }
+}
+
+mod nightly {
+    use super::*;
+
+    mod alone {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn a_holder_outlasts_a_killed_leader_at_100_ms() {
+            holds_through(&Scenario::begin("lock-leader-killed"), |fixture| {
+                _ = fixture.kill_leader()
+            })
+            .await;
+        }
+    }
 }

@@ -15,21 +15,6 @@ use super::fixture::{PATIENCE, assert_within, random_value};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn most_work_stays_useful_at_three_times_the_capacity_timed() {
-    overload(&Scenario::begin("overload"), Launch::of(3), 1).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn most_work_stays_useful_if_callers_retry_through_a_follower_timed_nightly() {
-    overload(
-        &Scenario::begin("overload-retries"),
-        Launch::of(3).flag("--script-routing", "forward"),
-        3,
-    )
-    .await;
-}
-
 async fn overload(scenario: &Scenario, launch: Launch, attempts: u32) {
     let mut cluster = launch.start(scenario).await;
     let (leader, follower) = (cluster.leader().await, cluster.followers().await[0]);
@@ -98,33 +83,67 @@ async fn exhaust(cluster: &Cluster, id: u64, path: &str, count: usize) -> usize 
     held.len()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_bucket_takes_neither_all_memory_nor_all_connections_timed_nightly() {
-    let scenario = Scenario::begin("shares");
-    let mut cluster = Launch::of(3).flag("--value-bytes-max", 4 << 20).start(&scenario).await;
-    let (leader, follower) = (cluster.leader().await, cluster.followers().await[0]);
-    for name in ["b", "other"] {
-        cluster.create_bucket(leader, name, "").await;
+mod ci {
+    use super::*;
+
+    mod alone {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn most_work_stays_useful_at_three_times_the_capacity() {
+            overload(&Scenario::begin("overload"), Launch::of(3), 1).await;
+        }
     }
-    // The kernel's send buffer would take a smaller value whole.
-    cluster.http.put(cluster.at(leader, "/b/k"), random_value(4 << 20)).expect(200).await;
-    assert_eq!(exhaust(&cluster, leader, "/b/k", 1000).await, 56);
-    cluster.stop(follower).await;
-    cluster.process(follower).wrap(["prlimit", "--nofile=1024"].map(str::to_owned).into());
-    cluster.restart(follower);
-    cluster.ready().await;
-    assert_eq!(exhaust(&cluster, follower, "/b/?watch", 520).await, 480);
-    let mut idle = Vec::new();
-    for _ in 0..520 {
-        idle.push(
-            TcpStream::connect(cluster.url(follower).trim_start_matches("http://")).await.unwrap(),
-        );
+}
+
+mod nightly {
+    use super::*;
+
+    mod alone {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn most_work_stays_useful_if_callers_retry_through_a_follower() {
+            overload(
+                &Scenario::begin("overload-retries"),
+                Launch::of(3).flag("--script-routing", "forward"),
+                3,
+            )
+            .await;
+        }
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn one_bucket_takes_neither_all_memory_nor_all_connections() {
+            let scenario = Scenario::begin("shares");
+            let mut cluster =
+                Launch::of(3).flag("--value-bytes-max", 4 << 20).start(&scenario).await;
+            let (leader, follower) = (cluster.leader().await, cluster.followers().await[0]);
+            for name in ["b", "other"] {
+                cluster.create_bucket(leader, name, "").await;
+            }
+            // The kernel's send buffer would take a smaller value whole.
+            cluster.http.put(cluster.at(leader, "/b/k"), random_value(4 << 20)).expect(200).await;
+            assert_eq!(exhaust(&cluster, leader, "/b/k", 1000).await, 56);
+            cluster.stop(follower).await;
+            cluster.process(follower).wrap(["prlimit", "--nofile=1024"].map(str::to_owned).into());
+            cluster.restart(follower);
+            cluster.ready().await;
+            assert_eq!(exhaust(&cluster, follower, "/b/?watch", 520).await, 480);
+            let mut idle = Vec::new();
+            for _ in 0..520 {
+                idle.push(
+                    TcpStream::connect(cluster.url(follower).trim_start_matches("http://"))
+                        .await
+                        .unwrap(),
+                );
+            }
+            assert!(begin_download(&cluster, follower, "/livez?raft").await.1);
+            let began = Instant::now();
+            cluster_tests::http::Http::default()
+                .put(cluster.at(follower, "/other/k"), "v")
+                .must(PATIENCE)
+                .await;
+            assert_within(&scenario, "a new client beside idle connections", began.elapsed(), 5);
+        }
     }
-    assert!(begin_download(&cluster, follower, "/livez?raft").await.1);
-    let began = Instant::now();
-    cluster_tests::http::Http::default()
-        .put(cluster.at(follower, "/other/k"), "v")
-        .must(PATIENCE)
-        .await;
-    assert_within(&scenario, "a new client beside idle connections", began.elapsed(), 5);
 }

@@ -13,20 +13,6 @@ use serde_json::Value;
 
 use super::fixture::{Fixture, PATIENCE, assert_within};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watch_leaves_an_isolated_follower_timed() {
-    let scenario = Scenario::begin("watch-cut-follower");
-    let fixture = Fixture::start(&scenario, Launch::of(3)).await;
-    watch_moves(&scenario, &fixture, fixture.followers[0]).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watch_leaves_an_isolated_leader_timed_nightly() {
-    let scenario = Scenario::begin("watch-cut-leader");
-    let fixture = Fixture::start(&scenario, Launch::of(3)).await;
-    watch_moves(&scenario, &fixture, fixture.leader).await;
-}
-
 struct KillOnDrop(Child);
 
 impl Drop for KillOnDrop {
@@ -67,21 +53,6 @@ async fn watch_moves(scenario: &Scenario, fixture: &Fixture, isolated: u64) {
     until_printed(&["k", "a", "b", "c", "d"]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_isolated_leader_answers_a_pending_write_timed_nightly() {
-    let scenario = Scenario::begin("isolated-write");
-    responds_to_a_pending_write(&scenario, &Fixture::start(&scenario, Launch::of(3)).await).await;
-}
-
-/// A host with network storage can lose its peers and its disk at once.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_isolated_leader_answers_a_pending_write_while_its_disk_hangs_timed_nightly() {
-    let scenario = Scenario::begin("isolated-hung-write");
-    let fixture = Fixture::start(&scenario, Launch::of(3)).await;
-    fixture.shim.hang_syncs(fixture.leader);
-    responds_to_a_pending_write(&scenario, &fixture).await;
-}
-
 async fn responds_to_a_pending_write(scenario: &Scenario, fixture: &Fixture) {
     let increment = |id| {
         let call = fixture.cluster.http.call("PATCH", fixture.cluster.at(id, "/b/count"));
@@ -105,4 +76,50 @@ async fn responds_to_a_pending_write(scenario: &Scenario, fixture: &Fixture) {
     assert_eq!(fixture.get(fixture.leader, "/b/count").must(PATIENCE).await.text(), "1");
     assert_within(scenario, "answer", answered, 5);
     assert_within(scenario, "done at another node", retried, 5);
+}
+
+mod ci {
+    use super::*;
+
+    mod alone {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn a_watch_leaves_an_isolated_follower() {
+            let scenario = Scenario::begin("watch-cut-follower");
+            let fixture = Fixture::start(&scenario, Launch::of(3)).await;
+            watch_moves(&scenario, &fixture, fixture.followers[0]).await;
+        }
+    }
+}
+
+mod nightly {
+    use super::*;
+
+    mod alone {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn a_watch_leaves_an_isolated_leader() {
+            let scenario = Scenario::begin("watch-cut-leader");
+            let fixture = Fixture::start(&scenario, Launch::of(3)).await;
+            watch_moves(&scenario, &fixture, fixture.leader).await;
+        }
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn an_isolated_leader_answers_a_pending_write() {
+            let scenario = Scenario::begin("isolated-write");
+            responds_to_a_pending_write(&scenario, &Fixture::start(&scenario, Launch::of(3)).await)
+                .await;
+        }
+
+        /// A host with network storage can lose its peers and its disk at once.
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn an_isolated_leader_answers_a_pending_write_while_its_disk_hangs() {
+            let scenario = Scenario::begin("isolated-hung-write");
+            let fixture = Fixture::start(&scenario, Launch::of(3)).await;
+            fixture.shim.hang_syncs(fixture.leader);
+            responds_to_a_pending_write(&scenario, &fixture).await;
+        }
+    }
 }

@@ -9,24 +9,28 @@ use cluster_tests::transcript::Transcript;
 
 use super::{path, read};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn scripts_and_commands_work_heavy() {
-    let scenario = Scenario::begin("released-behaviour");
-    scenario.phase("start three nodes");
-    let mut cluster = Launch::of(3).start(&scenario).await;
-    let (scripts, mut texts) = (path("scripts"), read_texts(&path("examples"), "session"));
-    texts.extend(read_texts(&scripts, "session"));
-    let mut failures = examples::run_folders(&scenario, &mut cluster, &scripts, &texts).await;
-    failures.extend(hosted::curl(&scenario, &cluster, &path("hosted")));
+mod ci {
+    use super::*;
 
-    scenario.phase("what commands print");
-    let here = [
-        ("/path/to/kvdb", process::binary().display().to_string()),
-        ("http://a-node", cluster.url(1).to_owned()),
-        ("the-admin-key", ADMIN_KEY.to_owned()),
-    ];
-    let commands = Transcript::of_document(&read("three-nodes.md"));
-    failures.extend(commands.run(scenario.dir(), &here));
-    assert!(failures.is_empty(), "\n{}", failures.join("\n"));
-    cluster.agree().await;
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn scripts_and_commands_work() {
+        let scenario = Scenario::begin("released-behaviour");
+        scenario.phase("start three nodes");
+        let mut cluster = Launch::of(3).start(&scenario).await;
+        let (scripts, mut texts) = (path("scripts"), read_texts(&path("examples"), "session"));
+        texts.extend(read_texts(&scripts, "session"));
+        let mut failures = examples::run_folders(&scenario, &mut cluster, &scripts, &texts).await;
+        failures.extend(hosted::curl(&scenario, &cluster, &path("hosted")));
+
+        scenario.phase("what commands print");
+        let here = [
+            ("/path/to/kvdb", process::binary().display().to_string()),
+            ("http://a-node", cluster.url(1).to_owned()),
+            ("the-admin-key", ADMIN_KEY.to_owned()),
+        ];
+        let commands = Transcript::of_document(&read("three-nodes.md"));
+        failures.extend(commands.run(scenario.dir(), &here));
+        assert!(failures.is_empty(), "\n{}", failures.join("\n"));
+        cluster.agree().await;
+    }
 }

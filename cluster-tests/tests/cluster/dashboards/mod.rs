@@ -55,64 +55,6 @@ fn anchor(heading: &str) -> String {
     text.chars().filter(|c| c.is_alphanumeric() || "-_".contains(*c)).collect()
 }
 
-#[test]
-fn prometheus_alerts_fire_in_trouble_only_ci() {
-    if !has("promtool") {
-        return;
-    }
-    for args in [["check", "config", "prometheus.yml"], ["test", "rules", "rules.test.yml"]] {
-        let output = Command::new("promtool").args(args).current_dir(files()).output().unwrap();
-        let text = [output.stdout, output.stderr].concat();
-        assert!(output.status.success(), "{args:?}\n{}", String::from_utf8_lossy(&text));
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn prometheus_queries_find_what_nodes_export_ci() {
-    let scenario = Scenario::begin("dashboards");
-    if !has("prometheus") {
-        return;
-    }
-    scenario.phase("start three nodes with TLS, and Prometheus");
-    let certificates = Certificates::create(scenario.dir().join("certificates"));
-    let backup = scenario.dir().join("backup");
-    let launch = Launch::of(3).tls(&certificates).flag("--backup-to", backup.display());
-    let mut cluster = launch.start(&scenario).await;
-    let leader = cluster.leader().await;
-    cluster.create_bucket(leader, "b", "").await;
-    cluster.put_script(leader, "b", "works", "kvdb.print(1)").await;
-    cluster.put_script(leader, "b", "fails", "error('as it should')").await;
-    make_dead_letter(&cluster, leader).await;
-    let prometheus = Prometheus::start(&scenario, &cluster, &certificates).await;
-
-    scenario.phase("evaluate the queries under load");
-    let alerts = prometheus.alerts().await.unwrap();
-    let dashboard = serde_json::from_str(&read("dashboard.json")).unwrap();
-    let mut queries = Query::of_dashboard(&dashboard);
-    queries.extend(alerts.iter().map(Query::of_alert));
-    scenario.figure("queries", queries.len());
-    wait::until("the series of all queries", PATIENCE, async || {
-        request_everything(&cluster, leader).await;
-        let mut failures = Vec::new();
-        for query in &queries {
-            failures.extend(query.check(&prometheus).await.err());
-        }
-        holds(failures.is_empty(), || format!("\n{}\n", failures.join("\n")))
-    })
-    .await;
-    assert_eq!(alerting(&prometheus).await, [""; 0], "a healthy cluster");
-
-    scenario.phase("two nodes are killed");
-    cluster.kill_all(&cluster.others(leader));
-    wait::until("alerts", PATIENCE, async || {
-        tokio::time::sleep(PAUSE).await;
-        let alerting = alerting(&prometheus).await;
-        let has = |name: &str| alerting.iter().any(|alert| alert == name);
-        holds(has("KvdbNoQuorum") && has("KvdbNodeDown"), || format!("{alerting:?}"))
-    })
-    .await;
-}
-
 /// Only a bucket with a dead letter, a due job and a failing one has the series about them.
 async fn make_dead_letter(cluster: &Cluster, leader: u64) {
     let source = "local queue = require('@kvdb/queue') \
@@ -148,4 +90,72 @@ async fn request_everything(cluster: &Cluster, leader: u64) {
     // No node ever has this revision: 503 `behind`.
     let future = cluster.at(follower, "/b/k0?min_revision=1000000000");
     cluster.http.get(future).expect(503).await;
+}
+
+mod ci {
+    use super::*;
+
+    mod default_timing {
+        use super::*;
+
+        #[test]
+        fn prometheus_alerts_fire_in_trouble_only() {
+            if !has("promtool") {
+                return;
+            }
+            for args in [["check", "config", "prometheus.yml"], ["test", "rules", "rules.test.yml"]]
+            {
+                let output =
+                    Command::new("promtool").args(args).current_dir(files()).output().unwrap();
+                let text = [output.stdout, output.stderr].concat();
+                assert!(output.status.success(), "{args:?}\n{}", String::from_utf8_lossy(&text));
+            }
+        }
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn prometheus_queries_find_what_nodes_export() {
+            let scenario = Scenario::begin("dashboards");
+            if !has("prometheus") {
+                return;
+            }
+            scenario.phase("start three nodes with TLS, and Prometheus");
+            let certificates = Certificates::create(scenario.dir().join("certificates"));
+            let backup = scenario.dir().join("backup");
+            let launch = Launch::of(3).tls(&certificates).flag("--backup-to", backup.display());
+            let mut cluster = launch.start(&scenario).await;
+            let leader = cluster.leader().await;
+            cluster.create_bucket(leader, "b", "").await;
+            cluster.put_script(leader, "b", "works", "kvdb.print(1)").await;
+            cluster.put_script(leader, "b", "fails", "error('as it should')").await;
+            make_dead_letter(&cluster, leader).await;
+            let prometheus = Prometheus::start(&scenario, &cluster, &certificates).await;
+
+            scenario.phase("evaluate the queries under load");
+            let alerts = prometheus.alerts().await.unwrap();
+            let dashboard = serde_json::from_str(&read("dashboard.json")).unwrap();
+            let mut queries = Query::of_dashboard(&dashboard);
+            queries.extend(alerts.iter().map(Query::of_alert));
+            scenario.figure("queries", queries.len());
+            wait::until("the series of all queries", PATIENCE, async || {
+                request_everything(&cluster, leader).await;
+                let mut failures = Vec::new();
+                for query in &queries {
+                    failures.extend(query.check(&prometheus).await.err());
+                }
+                holds(failures.is_empty(), || format!("\n{}\n", failures.join("\n")))
+            })
+            .await;
+            assert_eq!(alerting(&prometheus).await, [""; 0], "a healthy cluster");
+
+            scenario.phase("two nodes are killed");
+            cluster.kill_all(&cluster.others(leader));
+            wait::until("alerts", PATIENCE, async || {
+                tokio::time::sleep(PAUSE).await;
+                let alerting = alerting(&prometheus).await;
+                let has = |name: &str| alerting.iter().any(|alert| alert == name);
+                holds(has("KvdbNoQuorum") && has("KvdbNodeDown"), || format!("{alerting:?}"))
+            })
+            .await;
+        }
+    }
 }

@@ -36,56 +36,6 @@ fn sorted_orders(count: u64) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_build_survives_its_leader_and_a_snapshot_and_matches_the_records_sized_timed() {
-    let count = sized(9000, 30_000);
-    let mut shop =
-        Shop::start("index-build", Launch::of(3).snapshot_entries(15).keep_entries(5)).await;
-    shop.write_orders(count).await;
-    let leader = shop.cluster.leader().await;
-    let definition = json!({"prefix": "order:", "fields": ["state", "total"], "counted": true});
-    let create =
-        shop.request(&format!("PUT {INDEXES}orders")).bearer("s").body(definition.to_string());
-    assert_eq!(create.expect(200).await.json()["state"], "building");
-    shop.cluster.kill(leader);
-    // A stale read needs no leader, so the build cannot have gone on.
-    let early = shop
-        .request(&format!("GET {INDEXES}orders/count?consistency=stale"))
-        .bearer("s")
-        .send()
-        .await
-        .unwrap();
-    assert!([404, 409].contains(&early.status), "{early}");
-    shop.ok("index create shop orders state total --prefix order: --counted");
-    shop.cluster.restart(leader);
-    shop.cluster.add_node(4, CLUSTER_SECRET);
-    shop.cluster.ready().await;
-    shop.cluster.until_logged(4, "snapshot installed").await;
-
-    let sorted = sorted_orders(count);
-    for node in [leader, 4] {
-        shop.node = node;
-        assert_eq!(shop.ok("index query shop orders 1").stdout.lines().collect::<Vec<_>>(), sorted);
-        assert_eq!(shop.ok("index count shop orders 1").stdout, format!("{}\n", sorted.len()));
-        assert_eq!(
-            shop.ok("index query shop orders 1 --skip 2000 --limit 1").stdout.trim(),
-            sorted[2000]
-        );
-        assert_eq!(
-            shop.ok(&format!("index rank shop orders {} 1 --reverse", sorted[2000])).stdout,
-            format!("{}\n", sorted.len() - 2000)
-        );
-    }
-    assert!(
-        shop.ok("index verify shop orders")
-            .stdout
-            .contains(&format!("{count} records, {count} entries"))
-    );
-    shop.ok("index drop shop orders");
-    shop.fails("index count shop orders", "no such index: orders");
-    shop.cluster.agree().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn of_many_writers_one_gets_a_unique_value_and_only_the_right_callers_learn_which() {
     let shop = Shop::start("index-unique", Launch::of(3)).await;
     shop.ok("index create shop emails fold(email) --prefix user: --unique");
@@ -204,62 +154,6 @@ async fn scripts_query_an_index_and_recognize_its_conflicts() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_push_switches_only_once_its_indexes_are_built_and_copies_keep_them_heavy() {
-    let shop = Shop::start("index-push", Launch::of(3)).await;
-    shop.write_orders(2000).await;
-    let app = |settings: &str, source: &str| {
-        shop.write(
-            "app/app.toml",
-            format!("main = 'api'\n[indexes.orders]\nprefix = 'order:'\n{settings}\n"),
-        );
-        shop.write("app/scripts/api.luau", source);
-    };
-    let served = async || shop.request("GET /~shop/").expect(200).await.text();
-    app("fields = ['state']", "kvdb.print(kvdb.index('order'):count(1))");
-    shop.fails("check app --no-types", "there is no index `order`: did you mean `orders`?");
-    app("fields = ['state']", "kvdb.print(kvdb.index('orders'):count(1))");
-    shop.ok("push shop app");
-    assert_eq!(served().await, "667");
-
-    app("fields = ['total']\nunique = true", "kvdb.print('new')");
-    shop.fails("push shop app", "the keys `order:00000` and `order:01000` have the same values");
-    assert!(shop.ok("index drop shop orders").stderr.contains("only the unfinished replacement"));
-    assert_eq!(served().await, "667");
-    app("fields = ['total']", "kvdb.print(kvdb.index('orders'):count(1))");
-    shop.ok("push shop app");
-    assert_eq!(served().await, "2");
-
-    shop.ok("pull shop pulled");
-    assert!(shop.ok("push shop pulled").stderr.contains("no changes"));
-
-    shop.ok("index create shop direct state total --prefix order: --counted");
-    shop.write(
-        "pulled/app.toml",
-        "main = 'api'\n[indexes]\ndirect = {prefix = 'order:', fields = ['n']}\n",
-    );
-    shop.fails("push shop pulled", "was created outside of the app, and is replaced");
-    shop.write("export.jsonl", shop.ok("bucket export shop").stdout);
-    shop.ok("bucket import imported export.jsonl --secret-key s");
-    shop.ok("backup create store");
-    let restored = shop.ok("restore --from store --bucket shop --as restored").stdout;
-    let key = restored.split_whitespace().last().unwrap();
-    shop.ok(&format!("bucket change restored --enable --secret-key s --key {key}"));
-    for copy in ["imported", "restored"] {
-        assert_eq!(
-            shop.ok(&format!("index list {copy}")).stdout,
-            shop.ok("index list shop").stdout
-        );
-        assert_eq!(
-            shop.ok(&format!("index query {copy} direct 1")).stdout.lines().collect::<Vec<_>>(),
-            sorted_orders(2000)
-        );
-        assert_eq!(shop.request(&format!("GET /~{copy}/")).expect(200).await.text(), "2");
-    }
-    // It restores all data, and compares the digests, which cover the entries.
-    shop.ok("backup verify store");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_build_fails_at_the_quota_and_gives_its_space_back() {
     let shop = Shop::start("index-quota", Launch::of(1)).await;
     shop.write_orders(2000).await;
@@ -291,4 +185,138 @@ async fn a_load_splits_its_batches_for_an_index_and_names_a_rejected_row() {
     assert!(shop.ok(load).stderr.contains("no value at `text`"));
     shop.ok("set shop doc:odd 7");
     assert!(shop.ok("index verify shop slugs").stderr.contains("doc:odd"));
+}
+
+mod ci {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_push_switches_only_once_its_indexes_are_built_and_copies_keep_them() {
+        let shop = Shop::start("index-push", Launch::of(3)).await;
+        shop.write_orders(2000).await;
+        let app = |settings: &str, source: &str| {
+            shop.write(
+                "app/app.toml",
+                format!("main = 'api'\n[indexes.orders]\nprefix = 'order:'\n{settings}\n"),
+            );
+            shop.write("app/scripts/api.luau", source);
+        };
+        let served = async || shop.request("GET /~shop/").expect(200).await.text();
+        app("fields = ['state']", "kvdb.print(kvdb.index('order'):count(1))");
+        shop.fails("check app --no-types", "there is no index `order`: did you mean `orders`?");
+        app("fields = ['state']", "kvdb.print(kvdb.index('orders'):count(1))");
+        shop.ok("push shop app");
+        assert_eq!(served().await, "667");
+
+        app("fields = ['total']\nunique = true", "kvdb.print('new')");
+        shop.fails(
+            "push shop app",
+            "the keys `order:00000` and `order:01000` have the same values",
+        );
+        assert!(
+            shop.ok("index drop shop orders").stderr.contains("only the unfinished replacement")
+        );
+        assert_eq!(served().await, "667");
+        app("fields = ['total']", "kvdb.print(kvdb.index('orders'):count(1))");
+        shop.ok("push shop app");
+        assert_eq!(served().await, "2");
+
+        shop.ok("pull shop pulled");
+        assert!(shop.ok("push shop pulled").stderr.contains("no changes"));
+
+        shop.ok("index create shop direct state total --prefix order: --counted");
+        shop.write(
+            "pulled/app.toml",
+            "main = 'api'\n[indexes]\ndirect = {prefix = 'order:', fields = ['n']}\n",
+        );
+        shop.fails("push shop pulled", "was created outside of the app, and is replaced");
+        shop.write("export.jsonl", shop.ok("bucket export shop").stdout);
+        shop.ok("bucket import imported export.jsonl --secret-key s");
+        shop.ok("backup create store");
+        let restored = shop.ok("restore --from store --bucket shop --as restored").stdout;
+        let key = restored.split_whitespace().last().unwrap();
+        shop.ok(&format!("bucket change restored --enable --secret-key s --key {key}"));
+        for copy in ["imported", "restored"] {
+            assert_eq!(
+                shop.ok(&format!("index list {copy}")).stdout,
+                shop.ok("index list shop").stdout
+            );
+            assert_eq!(
+                shop.ok(&format!("index query {copy} direct 1")).stdout.lines().collect::<Vec<_>>(),
+                sorted_orders(2000)
+            );
+            assert_eq!(shop.request(&format!("GET /~{copy}/")).expect(200).await.text(), "2");
+        }
+        // It restores all data, and compares the digests, which cover the entries.
+        shop.ok("backup verify store");
+    }
+
+    mod alone {
+        use super::*;
+
+        mod sized {
+            use super::*;
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn a_build_survives_its_leader_and_a_snapshot_and_matches_the_records() {
+                let count = sized(9000, 30_000);
+                let mut shop =
+                    Shop::start("index-build", Launch::of(3).snapshot_entries(15).keep_entries(5))
+                        .await;
+                shop.write_orders(count).await;
+                let leader = shop.cluster.leader().await;
+                let definition =
+                    json!({"prefix": "order:", "fields": ["state", "total"], "counted": true});
+                let create = shop
+                    .request(&format!("PUT {INDEXES}orders"))
+                    .bearer("s")
+                    .body(definition.to_string());
+                assert_eq!(create.expect(200).await.json()["state"], "building");
+                shop.cluster.kill(leader);
+                // A stale read needs no leader, so the build cannot have gone on.
+                let early = shop
+                    .request(&format!("GET {INDEXES}orders/count?consistency=stale"))
+                    .bearer("s")
+                    .send()
+                    .await
+                    .unwrap();
+                assert!([404, 409].contains(&early.status), "{early}");
+                shop.ok("index create shop orders state total --prefix order: --counted");
+                shop.cluster.restart(leader);
+                shop.cluster.add_node(4, CLUSTER_SECRET);
+                shop.cluster.ready().await;
+                shop.cluster.until_logged(4, "snapshot installed").await;
+
+                let sorted = sorted_orders(count);
+                for node in [leader, 4] {
+                    shop.node = node;
+                    assert_eq!(
+                        shop.ok("index query shop orders 1").stdout.lines().collect::<Vec<_>>(),
+                        sorted
+                    );
+                    assert_eq!(
+                        shop.ok("index count shop orders 1").stdout,
+                        format!("{}\n", sorted.len())
+                    );
+                    assert_eq!(
+                        shop.ok("index query shop orders 1 --skip 2000 --limit 1").stdout.trim(),
+                        sorted[2000]
+                    );
+                    assert_eq!(
+                        shop.ok(&format!("index rank shop orders {} 1 --reverse", sorted[2000]))
+                            .stdout,
+                        format!("{}\n", sorted.len() - 2000)
+                    );
+                }
+                assert!(
+                    shop.ok("index verify shop orders")
+                        .stdout
+                        .contains(&format!("{count} records, {count} entries"))
+                );
+                shop.ok("index drop shop orders");
+                shop.fails("index count shop orders", "no such index: orders");
+                shop.cluster.agree().await;
+            }
+        }
+    }
 }

@@ -30,31 +30,6 @@ async fn the_target_must_trust_the_source_as_a_proxy() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_source_leaves_a_frozen_node_and_repeats_only_reads_timed() {
-    let scenario = Scenario::begin("forward-frozen");
-    let mut old = Side::with_shop(&scenario, "old").await;
-    let mut new = Side::start(&scenario, "new", Launch::of(3)).await;
-    let leader = new.cluster.leader().await;
-    let urls = new.cluster.urls(&[new.node, leader]).join(",");
-    old.call("PUT /shop/k").body("kept").expect(200).await;
-    old.ok(&format!("bucket move shop --yes --forward --to {urls}"));
-    for (line, status, text) in
-        [("GET /shop/k", 200, "kept"), ("PUT /shop/k", 503, "outcome_unknown")]
-    {
-        old.call("GET /shop/k").must(TIMEOUT).await;
-        new.cluster.pause(new.node);
-        let call = old.call(line).header("accept", "application/json").timeout(DELAY_MAX);
-        let reply = call.expect(status).await;
-        assert!(reply.text().contains(text), "{reply}");
-        old.call("PUT /shop/next").expect(200).await;
-        assert_eq!(old.call("GET /shop/k").expect(200).await.text(), "kept");
-        new.cluster.resume(new.node);
-        // After a restart, the source tries the first URL again.
-        old.restart().await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_long_wait_is_not_taken_for_a_frozen_node() {
     let scenario = Scenario::begin("forward-wait");
     let (old, _new) = forwarding_pair(&scenario).await;
@@ -101,18 +76,52 @@ async fn too_long_a_chain_of_clusters_names_its_remedy() {
     chain[0].call("GET /shop/k").expect(200).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sigterm_ends_a_forwarded_stream_timed() {
-    let scenario = Scenario::begin("forward-shutdown");
-    let (mut old, _new) = forwarding_pair(&scenario).await;
-    let request = head("GET /shop/?watch", "kvdb.test") + "Accept: text/event-stream\r\n\r\n";
-    let (mut socket, mut status, mut rest) = (old.connect().await, [0; 12], String::new());
-    socket.write_all(request.as_bytes()).await.unwrap();
-    socket.read_exact(&mut status).await.unwrap();
-    assert_eq!(&status, b"HTTP/1.1 200");
-    let began = Instant::now();
-    assert!(old.cluster.stop(1).await.success());
-    assert!(began.elapsed() < DELAY_MAX, "the stop took {:?}", began.elapsed());
-    socket.read_to_string(&mut rest).await.unwrap();
-    assert!(rest.ends_with("\r\n0\r\n\r\n"), "the stream was cut: {rest:?}");
+mod ci {
+    use super::*;
+
+    mod alone {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn the_source_leaves_a_frozen_node_and_repeats_only_reads() {
+            let scenario = Scenario::begin("forward-frozen");
+            let mut old = Side::with_shop(&scenario, "old").await;
+            let mut new = Side::start(&scenario, "new", Launch::of(3)).await;
+            let leader = new.cluster.leader().await;
+            let urls = new.cluster.urls(&[new.node, leader]).join(",");
+            old.call("PUT /shop/k").body("kept").expect(200).await;
+            old.ok(&format!("bucket move shop --yes --forward --to {urls}"));
+            for (line, status, text) in
+                [("GET /shop/k", 200, "kept"), ("PUT /shop/k", 503, "outcome_unknown")]
+            {
+                old.call("GET /shop/k").must(TIMEOUT).await;
+                new.cluster.pause(new.node);
+                let call = old.call(line).header("accept", "application/json").timeout(DELAY_MAX);
+                let reply = call.expect(status).await;
+                assert!(reply.text().contains(text), "{reply}");
+                old.call("PUT /shop/next").expect(200).await;
+                assert_eq!(old.call("GET /shop/k").expect(200).await.text(), "kept");
+                new.cluster.resume(new.node);
+                // After a restart, the source tries the first URL again.
+                old.restart().await;
+            }
+        }
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn sigterm_ends_a_forwarded_stream() {
+            let scenario = Scenario::begin("forward-shutdown");
+            let (mut old, _new) = forwarding_pair(&scenario).await;
+            let request =
+                head("GET /shop/?watch", "kvdb.test") + "Accept: text/event-stream\r\n\r\n";
+            let (mut socket, mut status, mut rest) = (old.connect().await, [0; 12], String::new());
+            socket.write_all(request.as_bytes()).await.unwrap();
+            socket.read_exact(&mut status).await.unwrap();
+            assert_eq!(&status, b"HTTP/1.1 200");
+            let began = Instant::now();
+            assert!(old.cluster.stop(1).await.success());
+            assert!(began.elapsed() < DELAY_MAX, "the stop took {:?}", began.elapsed());
+            socket.read_to_string(&mut rest).await.unwrap();
+            assert!(rest.ends_with("\r\n0\r\n\r\n"), "the stream was cut: {rest:?}");
+        }
+    }
 }

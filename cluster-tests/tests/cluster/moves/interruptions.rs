@@ -42,38 +42,6 @@ async fn ctrl_c_during_the_cutover_completes_the_move() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn after_a_kill_the_status_names_the_bucket_and_the_command_resolves_it_heavy() {
-    for (action, states) in [
-        ("", ["moved", "serving"]),
-        ("--abort", ["serving", "away"]),
-        ("--abort --force", ["serving", ""]),
-    ] {
-        let scenario = Scenario::begin("move-killed");
-        let (mut old, mut new, receiver) = pair(&scenario).await;
-        let mut command = stuck_in_the_cutover(&old, &mut new, &receiver).await;
-        command.kill().unwrap();
-        command.wait().unwrap();
-        old.restart().await;
-        new.restart().await;
-        let status = old.run("status").stdout;
-        assert!(status.contains(&format!("kvdb bucket move shop --to {}", new.urls())), "{status}");
-        assert_eq!(old.cluster.metric(1, "kvdb_bucket_closed{bucket=\"shop\"}").await, Some(1));
-        assert_eq!(old.call("PUT /shop/k").expect(503).await.header("x-kvdb-applied"), Some("no"));
-        if action.ends_with("force") {
-            new.cluster.wipe(1);
-            new.cluster.restart(1);
-            new.cluster.ready().await;
-            old.fails(&move_to(&new, "--abort"), "--abort --force");
-        }
-        old.ok(&move_to(&new, action));
-        assert_eq!([old.state().await, new.state().await], states);
-        let owner = if action.is_empty() { &new } else { &old };
-        assert_eq!(owner.call("GET /shop/n").expect(200).await.text(), "1");
-        assert!(!old.ok("status").stdout.contains("bucket move"));
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_last_copy_of_a_bucket_is_deleted_only_with_force() {
     let scenario = Scenario::begin("move-deleted");
     let (old, new, _receiver) = pair(&scenario).await;
@@ -158,31 +126,74 @@ async fn a_bucket_that_has_moved_on_is_not_lost() {
     assert_eq!(old.state().await, "serving");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_option_reopens_a_bucket_that_a_listed_cluster_serves_heavy() {
-    let scenario = Scenario::begin("move-force-served");
-    let ((mut old, mut second), gate) = (plain_pair(&scenario).await, Arc::<Gate>::default());
-    gate.put_before(&mut old).await;
-    gate.put_before(&mut second).await;
-    // The move stops once the target has opened, and before the source knows.
-    let mut message = 0;
-    while second.state().await != "serving" {
-        let before = [old.state().await, second.state().await];
-        message += 1;
-        let output = gate.interrupt(&old, &move_to(&second, ""), message, Signal::SIGKILL).await;
-        assert!(output.is_none(), "{output:?}");
-        if [old.state().await, second.state().await] != before {
-            message = 0;
+mod ci {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn after_a_kill_the_status_names_the_bucket_and_the_command_resolves_it() {
+        for (action, states) in [
+            ("", ["moved", "serving"]),
+            ("--abort", ["serving", "away"]),
+            ("--abort --force", ["serving", ""]),
+        ] {
+            let scenario = Scenario::begin("move-killed");
+            let (mut old, mut new, receiver) = pair(&scenario).await;
+            let mut command = stuck_in_the_cutover(&old, &mut new, &receiver).await;
+            command.kill().unwrap();
+            command.wait().unwrap();
+            old.restart().await;
+            new.restart().await;
+            let status = old.run("status").stdout;
+            assert!(
+                status.contains(&format!("kvdb bucket move shop --to {}", new.urls())),
+                "{status}"
+            );
+            assert_eq!(old.cluster.metric(1, "kvdb_bucket_closed{bucket=\"shop\"}").await, Some(1));
+            assert_eq!(
+                old.call("PUT /shop/k").expect(503).await.header("x-kvdb-applied"),
+                Some("no")
+            );
+            if action.ends_with("force") {
+                new.cluster.wipe(1);
+                new.cluster.restart(1);
+                new.cluster.ready().await;
+                old.fails(&move_to(&new, "--abort"), "--abort --force");
+            }
+            old.ok(&move_to(&new, action));
+            assert_eq!([old.state().await, new.state().await], states);
+            let owner = if action.is_empty() { &new } else { &old };
+            assert_eq!(owner.call("GET /shop/n").expect(200).await.text(), "1");
+            assert!(!old.ok("status").stdout.contains("bucket move"));
         }
     }
-    assert_eq!(old.state().await, "closed");
-    let third = Side::start(&scenario, "third", Launch::of(1)).await;
-    second.ok(&move_to(&third, ""));
-    second.ok(&move_to(&third, "--finish"));
-    let urls = [second.urls(), third.urls()].join(",");
-    old.fails(
-        &format!("bucket move shop --yes --to {urls} --abort --force --ignore-later-moves"),
-        "has the bucket",
-    );
-    assert_eq!(old.state().await, "closed");
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn no_option_reopens_a_bucket_that_a_listed_cluster_serves() {
+        let scenario = Scenario::begin("move-force-served");
+        let ((mut old, mut second), gate) = (plain_pair(&scenario).await, Arc::<Gate>::default());
+        gate.put_before(&mut old).await;
+        gate.put_before(&mut second).await;
+        // The move stops once the target has opened, and before the source knows.
+        let mut message = 0;
+        while second.state().await != "serving" {
+            let before = [old.state().await, second.state().await];
+            message += 1;
+            let output =
+                gate.interrupt(&old, &move_to(&second, ""), message, Signal::SIGKILL).await;
+            assert!(output.is_none(), "{output:?}");
+            if [old.state().await, second.state().await] != before {
+                message = 0;
+            }
+        }
+        assert_eq!(old.state().await, "closed");
+        let third = Side::start(&scenario, "third", Launch::of(1)).await;
+        second.ok(&move_to(&third, ""));
+        second.ok(&move_to(&third, "--finish"));
+        let urls = [second.urls(), third.urls()].join(",");
+        old.fails(
+            &format!("bucket move shop --yes --to {urls} --abort --force --ignore-later-moves"),
+            "has the bucket",
+        );
+        assert_eq!(old.state().await, "closed");
+    }
 }

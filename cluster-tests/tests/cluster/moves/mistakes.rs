@@ -42,38 +42,6 @@ struct Operator<'s> {
     count: Option<u64>,
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_step_is_right_or_rejected_nightly() {
-    use Task::*;
-    for seed in setting("SEED")..setting("SEED") + setting("KVDB_TEST_SIZE") {
-        let scenario = Scenario::begin("mistakes");
-        let mut operator = Operator::start(&scenario, seed).await;
-        let mut tasks = [
-            Move,
-            MoveAndForget,
-            Abort,
-            LoseTarget,
-            FillTarget,
-            ReuseName,
-            RestoreInPlace,
-            RestoreCopy,
-            Import,
-        ];
-        operator.random.shuffle(&mut tasks);
-        for task in tasks {
-            scenario.phase(&format!("SEED={seed}: {task:?}"));
-            operator.perform(task).await;
-            if operator.other.state().await == "serving" {
-                std::mem::swap(&mut operator.home, &mut operator.other);
-            }
-            let states = operator.check().await;
-            let is_settled = states[0] == "serving" && ["", "moved", "away"].contains(&&*states[1]);
-            assert!(is_settled, "{states:?}");
-        }
-        operator.home.ok("bucket delete shop --yes");
-    }
-}
-
 impl<'s> Operator<'s> {
     async fn start(scenario: &'s Scenario, seed: u64) -> Self {
         let ((mut home, mut other), gate) = (tls_pair(scenario).await, Arc::<Gate>::default());
@@ -256,5 +224,42 @@ impl<'s> Operator<'s> {
         let copied = self.home.anonymous(&list("copy")).bearer(key).expect(200).await;
         assert!(copied.body == expected.body, "{copied}");
         self.home.ok(&format!("bucket delete copy --yes --key={key}"));
+    }
+}
+
+mod nightly {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn each_step_is_right_or_rejected() {
+        use Task::*;
+        for seed in setting("SEED")..setting("SEED") + setting("KVDB_TEST_SIZE") {
+            let scenario = Scenario::begin("mistakes");
+            let mut operator = Operator::start(&scenario, seed).await;
+            let mut tasks = [
+                Move,
+                MoveAndForget,
+                Abort,
+                LoseTarget,
+                FillTarget,
+                ReuseName,
+                RestoreInPlace,
+                RestoreCopy,
+                Import,
+            ];
+            operator.random.shuffle(&mut tasks);
+            for task in tasks {
+                scenario.phase(&format!("SEED={seed}: {task:?}"));
+                operator.perform(task).await;
+                if operator.other.state().await == "serving" {
+                    std::mem::swap(&mut operator.home, &mut operator.other);
+                }
+                let states = operator.check().await;
+                let is_settled =
+                    states[0] == "serving" && ["", "moved", "away"].contains(&&*states[1]);
+                assert!(is_settled, "{states:?}");
+            }
+            operator.home.ok("bucket delete shop --yes");
+        }
     }
 }

@@ -106,35 +106,6 @@ async fn with_echo(scenario: &Scenario, name: &str) -> Side {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unusual_requests_and_their_retries_get_the_responses_of_a_bucket_that_has_not_moved_sized_heavy()
- {
-    let scenario = Scenario::begin("forward-generated");
-    let (direct, old) = (with_echo(&scenario, "direct").await, with_echo(&scenario, "old").await);
-    let new = Side::start(&scenario, "new", Launch::of(1)).await;
-    let mut random = Rng::with_seed(setting("SEED"));
-    let order = head("POST /~shop/order?n=O'Brien", "kvdb.test") + "Idempotency-Key: k\r\n\r\n";
-    let mut requests = vec![order];
-    requests.extend((0..sized(200, 600)).map(|number| generate(&mut random, number)));
-    let compare = async |requests: &[String]| {
-        let (mut accepted, mut differences) = (0, Vec::new());
-        for request in requests {
-            let (expected, got) = tokio::join!(exchange(&direct, request), exchange(&old, request));
-            accepted += usize::from(expected.starts_with("HTTP/1.1 200"));
-            if got != expected {
-                differences.push(format!("{request:?}\n  direct: {expected:?}\n  source: {got:?}"));
-            }
-        }
-        assert!(differences.is_empty(), "{}", differences.join("\n"));
-        assert!(accepted > requests.len() / 4, "only {accepted} requests were accepted");
-    };
-    scenario.phase("the first half, before the move");
-    compare(&requests[..requests.len() / 2]).await;
-    old.ok(&move_to(&new, "--forward"));
-    scenario.phase("their retries, and the second half");
-    compare(&requests).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_limit_on_a_head_is_unchanged_and_hop_by_hop_headers_are_dropped() {
     let scenario = Scenario::begin("forward-heads");
     let old = with_echo(&scenario, "old").await;
@@ -180,29 +151,85 @@ fn outline(report: &Report) -> Vec<(usize, u16, BTreeSet<&str>)> {
     replies.collect()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_forwarding_source_responds_as_the_contract_says_solo_nightly() {
-    let scenario = Scenario::begin("forward-contract");
-    let launch = || Launch::of(3).flag("--script-fuel", 1_000_000);
-    let old = Side::start(&scenario, "old", launch()).await;
-    let new = Side::start(&scenario, "new", launch()).await;
-    let mut failures = Vec::new();
-    for (name, text) in read_texts(&crate::contract::path("edge"), "session") {
-        let session = Session::parse(&text).unwrap();
-        let (direct, moved) = (format!("{name}-d"), format!("{name}-m"));
-        new.cluster.create_bucket(1, &direct, &session.policy).await;
-        old.cluster.create_bucket(1, &moved, &session.policy).await;
-        old.ok(&format!("bucket move {moved} --yes --forward --to {}", new.urls()));
-        let digest = new.cluster.agree().await;
-        let run = async |side: &Side, bucket: String| {
-            let url = side.cluster.url(side.node).to_owned();
-            let place = Target { url, base_revision: digest.bucket(&bucket).revision, bucket };
-            session.run(&side.cluster.http, &place).await
-        };
-        let (expected, got) = tokio::join!(run(&new, direct), run(&old, moved));
-        failures.extend(got.failures.iter().map(|failure| format!("{name}.session, {failure}")));
-        let pairs = outline(&expected).into_iter().zip(outline(&got)).filter(|(a, b)| a != b);
-        failures.extend(pairs.map(|(a, b)| format!("{name}.session: direct {a:?}, source {b:?}")));
+mod ci {
+    use super::*;
+
+    mod sized {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn unusual_requests_and_their_retries_get_the_responses_of_a_bucket_that_has_not_moved()
+         {
+            let scenario = Scenario::begin("forward-generated");
+            let (direct, old) =
+                (with_echo(&scenario, "direct").await, with_echo(&scenario, "old").await);
+            let new = Side::start(&scenario, "new", Launch::of(1)).await;
+            let mut random = Rng::with_seed(setting("SEED"));
+            let order =
+                head("POST /~shop/order?n=O'Brien", "kvdb.test") + "Idempotency-Key: k\r\n\r\n";
+            let mut requests = vec![order];
+            requests.extend((0..sized(200, 600)).map(|number| generate(&mut random, number)));
+            let compare = async |requests: &[String]| {
+                let (mut accepted, mut differences) = (0, Vec::new());
+                for request in requests {
+                    let (expected, got) =
+                        tokio::join!(exchange(&direct, request), exchange(&old, request));
+                    accepted += usize::from(expected.starts_with("HTTP/1.1 200"));
+                    if got != expected {
+                        differences.push(format!(
+                            "{request:?}\n  direct: {expected:?}\n  source: {got:?}"
+                        ));
+                    }
+                }
+                assert!(differences.is_empty(), "{}", differences.join("\n"));
+                assert!(accepted > requests.len() / 4, "only {accepted} requests were accepted");
+            };
+            scenario.phase("the first half, before the move");
+            compare(&requests[..requests.len() / 2]).await;
+            old.ok(&move_to(&new, "--forward"));
+            scenario.phase("their retries, and the second half");
+            compare(&requests).await;
+        }
     }
-    assert!(failures.is_empty(), "\n{}", failures.join("\n"));
+}
+
+mod nightly {
+    use super::*;
+
+    mod alone {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn a_forwarding_source_responds_as_the_contract_says() {
+            let scenario = Scenario::begin("forward-contract");
+            let launch = || Launch::of(3).flag("--script-fuel", 1_000_000);
+            let old = Side::start(&scenario, "old", launch()).await;
+            let new = Side::start(&scenario, "new", launch()).await;
+            let mut failures = Vec::new();
+            for (name, text) in read_texts(&crate::contract::path("edge"), "session") {
+                let session = Session::parse(&text).unwrap();
+                let (direct, moved) = (format!("{name}-d"), format!("{name}-m"));
+                new.cluster.create_bucket(1, &direct, &session.policy).await;
+                old.cluster.create_bucket(1, &moved, &session.policy).await;
+                old.ok(&format!("bucket move {moved} --yes --forward --to {}", new.urls()));
+                let digest = new.cluster.agree().await;
+                let run = async |side: &Side, bucket: String| {
+                    let url = side.cluster.url(side.node).to_owned();
+                    let place =
+                        Target { url, base_revision: digest.bucket(&bucket).revision, bucket };
+                    session.run(&side.cluster.http, &place).await
+                };
+                let (expected, got) = tokio::join!(run(&new, direct), run(&old, moved));
+                failures.extend(
+                    got.failures.iter().map(|failure| format!("{name}.session, {failure}")),
+                );
+                let pairs =
+                    outline(&expected).into_iter().zip(outline(&got)).filter(|(a, b)| a != b);
+                failures.extend(
+                    pairs.map(|(a, b)| format!("{name}.session: direct {a:?}, source {b:?}")),
+                );
+            }
+            assert!(failures.is_empty(), "\n{}", failures.join("\n"));
+        }
+    }
 }

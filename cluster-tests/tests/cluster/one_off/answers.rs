@@ -94,38 +94,6 @@ impl Shop {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_trigger_learns_the_script_and_the_request_of_each_cause_heavy() {
-    let shop = Shop::start("trigger-causes", 3).await;
-    shop.push_app();
-    for (method, path, body, changes) in [
-        ("PUT", "/shop/p:key", "1", &[("key:set", "nil")][..]),
-        ("POST", "/shop", r#"{"txn":[{"set":"p:txn","value":1}]}"#, &[("txn:set", "nil")]),
-        ("POST", "/~shop/", "", &[("app:set", "main")]),
-        ("POST", "/shop/scripts/open", "", &[("script:set", "open"), ("job:set", "job")]),
-        ("POST", "/shop/scripts/pay", "", &[("brief:set", "pay")]),
-    ] {
-        let call = shop.cluster.http.call(method, shop.cluster.at(2, path)).body(body).bearer(KEY);
-        let reply = call.follow().must(std::time::Duration::from_secs(30)).await;
-        let request = reply.header("x-kvdb-request-id").unwrap();
-        for (change, script) in changes {
-            assert_eq!(shop.note(change).await, format!("{script} {request}"), "{change}");
-        }
-    }
-    assert_eq!(shop.note("brief:expire").await, "nil nil");
-    shop.ok("migrate shop fix --prefix p:key");
-    assert_eq!(shop.note("key:set").await, "fix nil");
-
-    assert_eq!(shop.ok("migrate shop fix --prefix p:key").stderr, "");
-    shop.write("app/scripts/fix.luau", "kvdb.set(kvdb.var.key, 3)");
-    shop.ok("push shop app --yes");
-    let again = shop.ok("migrate shop fix --prefix p:key");
-    assert!(
-        again.stdout.contains("done before") && again.stderr.contains("has changed"),
-        "{again:?}"
-    );
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_owner_sees_who_may_call_each_script() {
     let shop = Shop::start("script-callers", 1).await;
     shop.push_app();
@@ -162,4 +130,41 @@ async fn an_owner_sees_who_may_call_each_script() {
         pushed.stderr.contains("is a list") && pushed.stdout.ends_with("/shop/scripts/\n"),
         "{pushed:?}"
     );
+}
+
+mod ci {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_trigger_learns_the_script_and_the_request_of_each_cause() {
+        let shop = Shop::start("trigger-causes", 3).await;
+        shop.push_app();
+        for (method, path, body, changes) in [
+            ("PUT", "/shop/p:key", "1", &[("key:set", "nil")][..]),
+            ("POST", "/shop", r#"{"txn":[{"set":"p:txn","value":1}]}"#, &[("txn:set", "nil")]),
+            ("POST", "/~shop/", "", &[("app:set", "main")]),
+            ("POST", "/shop/scripts/open", "", &[("script:set", "open"), ("job:set", "job")]),
+            ("POST", "/shop/scripts/pay", "", &[("brief:set", "pay")]),
+        ] {
+            let call =
+                shop.cluster.http.call(method, shop.cluster.at(2, path)).body(body).bearer(KEY);
+            let reply = call.follow().must(std::time::Duration::from_secs(30)).await;
+            let request = reply.header("x-kvdb-request-id").unwrap();
+            for (change, script) in changes {
+                assert_eq!(shop.note(change).await, format!("{script} {request}"), "{change}");
+            }
+        }
+        assert_eq!(shop.note("brief:expire").await, "nil nil");
+        shop.ok("migrate shop fix --prefix p:key");
+        assert_eq!(shop.note("key:set").await, "fix nil");
+
+        assert_eq!(shop.ok("migrate shop fix --prefix p:key").stderr, "");
+        shop.write("app/scripts/fix.luau", "kvdb.set(kvdb.var.key, 3)");
+        shop.ok("push shop app --yes");
+        let again = shop.ok("migrate shop fix --prefix p:key");
+        assert!(
+            again.stdout.contains("done before") && again.stderr.contains("has changed"),
+            "{again:?}"
+        );
+    }
 }

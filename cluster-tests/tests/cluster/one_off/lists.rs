@@ -70,84 +70,95 @@ async fn a_list_shows_one_revision_during_transfers() {
     assert_eq!((keys.len(), warnings.matches(WARNING).count()), (12_000, 1));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn stalled_lists_hold_nothing_and_show_one_revision_heavy() {
-    let shop = Shop::start("stalled-lists", 1).await;
-    shop.fill(10_000).await;
-    shop.ok("index create shop by_f f --prefix r:");
-    let lines = ["list shop acct: --values", "list shop acct: --values --reverse"];
-    let lists = Vec::from_iter(lines.iter().cycle().take(8).map(|line| shop.stalled(line)));
-    // It waits for all older views, so each list has ended its request by then.
-    shop.ok("cluster compact");
-    assert_eq!(shop.ok("index count shop by_f").stdout, "0\n");
-    shop.execute(TRANSFER).await;
-    for (number, list) in lists.into_iter().enumerate().take(4) {
-        let (mut keys, sum, warnings) = finish(list);
-        if number % 2 == 1 {
-            keys.reverse();
-        }
-        assert!(keys == all_keys(), "list {number} has {} keys", keys.len());
-        assert_eq!((sum, &*warnings), (300_000, ""));
-    }
-}
+mod ci {
+    use super::*;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_list_that_is_cut_continues_only_at_the_same_revision_heavy() {
-    let shop = Shop::start("list-cut", 1).await;
-    shop.fill(1000).await;
-    for is_changed in [false, true] {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let line =
-            format!("list shop acct: --values --url http://{}", listener.local_addr().unwrap());
-        let list = shop.kvdb(&line).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        let node = shop.cluster.url(1).trim_start_matches("http://").to_owned();
-        let relay = move |bytes| {
-            let (client, node) = (listener.accept().unwrap().0, TcpStream::connect(&node).unwrap());
-            let (mut from, mut to) = (client.try_clone().unwrap(), node.try_clone().unwrap());
-            std::thread::spawn(move || {
-                std::io::copy(&mut from, &mut to).and_then(|_| to.shutdown(Shutdown::Both))
-            });
-            drop(std::io::copy(&mut (&node).take(bytes), &mut &client));
-            drop(client.shutdown(Shutdown::Both));
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn stalled_lists_hold_nothing_and_show_one_revision() {
+        let shop = Shop::start("stalled-lists", 1).await;
+        shop.fill(10_000).await;
+        shop.ok("index create shop by_f f --prefix r:");
+        let lines = ["list shop acct: --values", "list shop acct: --values --reverse"];
+        let lists = Vec::from_iter(lines.iter().cycle().take(8).map(|line| shop.stalled(line)));
+        // It waits for all older views, so each list has ended its request by then.
+        shop.ok("cluster compact");
+        assert_eq!(shop.ok("index count shop by_f").stdout, "0\n");
+        shop.execute(TRANSFER).await;
+        for (number, list) in lists.into_iter().enumerate().take(4) {
+            let (mut keys, sum, warnings) = finish(list);
+            if number % 2 == 1 {
+                keys.reverse();
+            }
+            assert!(keys == all_keys(), "list {number} has {} keys", keys.len());
+            assert_eq!((sum, &*warnings), (300_000, ""));
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_list_that_is_cut_continues_only_at_the_same_revision() {
+        let shop = Shop::start("list-cut", 1).await;
+        shop.fill(1000).await;
+        for is_changed in [false, true] {
+            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+            let line =
+                format!("list shop acct: --values --url http://{}", listener.local_addr().unwrap());
+            let list =
+                shop.kvdb(&line).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+            let node = shop.cluster.url(1).trim_start_matches("http://").to_owned();
+            let relay = move |bytes| {
+                let (client, node) =
+                    (listener.accept().unwrap().0, TcpStream::connect(&node).unwrap());
+                let (mut from, mut to) = (client.try_clone().unwrap(), node.try_clone().unwrap());
+                std::thread::spawn(move || {
+                    std::io::copy(&mut from, &mut to).and_then(|_| to.shutdown(Shutdown::Both))
+                });
+                drop(std::io::copy(&mut (&node).take(bytes), &mut &client));
+                drop(client.shutdown(Shutdown::Both));
+            };
+            relay(1 << 20);
+            if is_changed {
+                shop.execute(TRANSFER).await;
+            }
+            std::thread::spawn(move || relay(u64::MAX));
+            if is_changed {
+                let output = list.wait_with_output().unwrap();
+                let stderr = String::from_utf8(output.stderr).unwrap();
+                assert!(
+                    output.status.code() == Some(1) && stderr.contains("the list is incomplete"),
+                    "{stderr}"
+                );
+            } else {
+                assert!(finish((list, Vec::new())) == (all_keys(), 300_000, String::new()));
+            }
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_list_waits_until_one_of_its_buckets_places_is_free() {
+        let shop = Shop::start("list-places", 1).await;
+        shop.fill(10_000).await;
+        let address = shop.cluster.url(1).trim_start_matches("http://");
+        let hold_place = |_| {
+            let mut socket = TcpStream::connect(address).unwrap();
+            write!(socket, "GET /shop/?values=true&key={KEY} HTTP/1.1\r\nHost: {address}\r\n\r\n")
+                .unwrap();
+            socket.read_exact(&mut [0]).unwrap();
+            socket
         };
-        relay(1 << 20);
-        if is_changed {
-            shop.execute(TRANSFER).await;
-        }
-        std::thread::spawn(move || relay(u64::MAX));
-        if is_changed {
-            let output = list.wait_with_output().unwrap();
-            let stderr = String::from_utf8(output.stderr).unwrap();
-            assert!(
-                output.status.code() == Some(1) && stderr.contains("the list is incomplete"),
-                "{stderr}"
-            );
-        } else {
-            assert!(finish((list, Vec::new())) == (all_keys(), 300_000, String::new()));
-        }
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_list_waits_until_one_of_its_buckets_places_is_free_heavy() {
-    let shop = Shop::start("list-places", 1).await;
-    shop.fill(10_000).await;
-    let address = shop.cluster.url(1).trim_start_matches("http://");
-    let hold_place = |_| {
-        let mut socket = TcpStream::connect(address).unwrap();
-        write!(socket, "GET /shop/?values=true&key={KEY} HTTP/1.1\r\nHost: {address}\r\n\r\n")
+        let holders = Vec::from_iter((0..8).map(hold_place));
+        let list = shop
+            .kvdb("list shop acct:")
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
             .unwrap();
-        socket.read_exact(&mut [0]).unwrap();
-        socket
-    };
-    let holders = Vec::from_iter((0..8).map(hold_place));
-    let list =
-        shop.kvdb("list shop acct:").stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let is_rejected = async || {
-        let count = shop.cluster.metric(1, r#"kvdb_http_exhausted_total{resource="lists"}"#).await;
-        holds(count > Some(0), || format!("{count:?}"))
-    };
-    wait::until("a rejection", Duration::from_secs(30), is_rejected).await;
-    drop(holders);
-    assert_eq!(finish((list, Vec::new())), (all_keys(), 0, String::new()));
+        let is_rejected = async || {
+            let count =
+                shop.cluster.metric(1, r#"kvdb_http_exhausted_total{resource="lists"}"#).await;
+            holds(count > Some(0), || format!("{count:?}"))
+        };
+        wait::until("a rejection", Duration::from_secs(30), is_rejected).await;
+        drop(holders);
+        assert_eq!(finish((list, Vec::new())), (all_keys(), 0, String::new()));
+    }
 }

@@ -207,59 +207,64 @@ async fn check_all(nodes: u64) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_node_follows_the_steps_that_are_evidently_right_heavy() {
-    check_all(1).await;
-}
+mod ci {
+    use super::*;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_nodes_follow_the_steps_that_are_evidently_right_heavy() {
-    check_all(3).await;
-}
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn one_node_follows_the_steps_that_are_evidently_right() {
+        check_all(1).await;
+    }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wrong_step_that_was_corrected_hinders_no_later_restore_heavy() {
-    let scenario = Scenario::begin("corrected-step");
-    let mut lab = Lab::new(Isolation::Plain("loopback".to_owned()), scenario.dir()).unwrap();
-    let places = vec![lab.place(1).unwrap()];
-    let set_days =
-        |days: i64| lab.clock().unwrap().offset(1).unwrap().set(days * DAY_NANOS).unwrap();
-    set_days(-10);
-    let cluster = Cluster::launch_at(&Launch::of(1), scenario.dir().join("logs"), places);
-    let mut site = Site { cluster, scenario, bucket_key: None };
-    site.cluster.ready().await;
-    site.cluster.create_bucket(1, "shop", "").await;
-    site.ok("set shop apples good");
-    site.ok("backup create store");
-    set_days(30);
-    site.until_all_log(&[1], DOUBTED).await;
-    set_days(-10);
-    site.until_all_log(&[1], "the wall clock is right again").await;
-    site.restart_all(|| set_days(0)).await;
-    site.ok("set shop apples accident");
-    site.ok("backup create store");
-    let before =
-        CliOutput::of(Command::new("date").args(["-u", "-d", "-1 hour", "+%FT%TZ"])).stdout;
-    assert_eq!(site.restored(&format!("store --at {}", before.trim())), "good");
-}
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn three_nodes_follow_the_steps_that_are_evidently_right() {
+        check_all(3).await;
+    }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_age_of_a_stale_read_includes_a_suspension_heavy() {
-    let scenario = Scenario::begin("suspended-follower");
-    let mut lab = Lab::new(Isolation::Plain("loopback".to_owned()), scenario.dir()).unwrap();
-    let places = (1..=3).map(|id| lab.place(id).unwrap()).collect();
-    let mut cluster = Cluster::launch_at(&Launch::of(3), scenario.dir().join("logs"), places);
-    cluster.ready().await;
-    cluster.create_bucket(1, "shop", "").await;
-    cluster.http.put(cluster.at(1, "/shop/k"), "old").must(TIMEOUT).await;
-    cluster.agree().await;
-    let age = async |cluster: &Cluster| -> u64 {
-        let reply = cluster.http.get(cluster.at(3, "/shop/k?consistency=stale")).expect(200).await;
-        reply.header("x-kvdb-age-ms").unwrap().parse().unwrap()
-    };
-    // Until the node has reached the leader, it takes the age from its wall clock, which would hide the fault.
-    tokio::time::sleep(Duration::from_secs(2)).await;
-    [1, 2].into_iter().for_each(|id| cluster.kill(id));
-    lab.clock().unwrap().offset(3).unwrap().set_suspended(DAY_NANOS).unwrap();
-    assert!(age(&cluster).await >= 86_400_000);
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_wrong_step_that_was_corrected_hinders_no_later_restore() {
+        let scenario = Scenario::begin("corrected-step");
+        let mut lab = Lab::new(Isolation::Plain("loopback".to_owned()), scenario.dir()).unwrap();
+        let places = vec![lab.place(1).unwrap()];
+        let set_days =
+            |days: i64| lab.clock().unwrap().offset(1).unwrap().set(days * DAY_NANOS).unwrap();
+        set_days(-10);
+        let cluster = Cluster::launch_at(&Launch::of(1), scenario.dir().join("logs"), places);
+        let mut site = Site { cluster, scenario, bucket_key: None };
+        site.cluster.ready().await;
+        site.cluster.create_bucket(1, "shop", "").await;
+        site.ok("set shop apples good");
+        site.ok("backup create store");
+        set_days(30);
+        site.until_all_log(&[1], DOUBTED).await;
+        set_days(-10);
+        site.until_all_log(&[1], "the wall clock is right again").await;
+        site.restart_all(|| set_days(0)).await;
+        site.ok("set shop apples accident");
+        site.ok("backup create store");
+        let before =
+            CliOutput::of(Command::new("date").args(["-u", "-d", "-1 hour", "+%FT%TZ"])).stdout;
+        assert_eq!(site.restored(&format!("store --at {}", before.trim())), "good");
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn the_age_of_a_stale_read_includes_a_suspension() {
+        let scenario = Scenario::begin("suspended-follower");
+        let mut lab = Lab::new(Isolation::Plain("loopback".to_owned()), scenario.dir()).unwrap();
+        let places = (1..=3).map(|id| lab.place(id).unwrap()).collect();
+        let mut cluster = Cluster::launch_at(&Launch::of(3), scenario.dir().join("logs"), places);
+        cluster.ready().await;
+        cluster.create_bucket(1, "shop", "").await;
+        cluster.http.put(cluster.at(1, "/shop/k"), "old").must(TIMEOUT).await;
+        cluster.agree().await;
+        let age = async |cluster: &Cluster| -> u64 {
+            let reply =
+                cluster.http.get(cluster.at(3, "/shop/k?consistency=stale")).expect(200).await;
+            reply.header("x-kvdb-age-ms").unwrap().parse().unwrap()
+        };
+        // Until the node has reached the leader, it takes the age from its wall clock, which would hide the fault.
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        [1, 2].into_iter().for_each(|id| cluster.kill(id));
+        lab.clock().unwrap().offset(3).unwrap().set_suspended(DAY_NANOS).unwrap();
+        assert!(age(&cluster).await >= 86_400_000);
+    }
 }

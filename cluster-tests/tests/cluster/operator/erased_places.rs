@@ -157,38 +157,47 @@ impl Site {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_compaction_leaves_only_what_the_guide_lists_heavy() {
-    let mut site = Site::start("erased-places", 3).await;
-    let markers = site.fill_places().await;
-    // This moves all rows from the log into table files, where the search must find them too.
-    site.ok("cluster compact");
-    let mut stored = site.places_on_disk(&markers, false);
-    stored.insert("expired record");
-    assert_eq!(stored, markers.keys().copied().collect());
+mod ci {
+    use super::*;
 
-    site.ok("secret remove vault TOKEN");
-    for (place, _, delete, _) in PLACES {
-        site.run_with(delete, &markers[place], &[]).await;
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_compaction_leaves_only_what_the_guide_lists() {
+        let mut site = Site::start("erased-places", 3).await;
+        let markers = site.fill_places().await;
+        // This moves all rows from the log into table files, where the search must find them too.
+        site.ok("cluster compact");
+        let mut stored = site.places_on_disk(&markers, false);
+        stored.insert("expired record");
+        assert_eq!(stored, markers.keys().copied().collect());
+
+        site.ok("secret remove vault TOKEN");
+        for (place, _, delete, _) in PLACES {
+            site.run_with(delete, &markers[place], &[]).await;
+        }
+        // The compaction must begin while the rows of this index are still being deleted.
+        site.ok("index drop vault dropped");
+        site.ok("delete vault dropped:0");
+        site.ok("cluster compact");
+        let kept =
+            PLACES.iter().filter(|(.., row)| row.is_some()).map(|(place, ..)| *place).collect();
+        assert_eq!(site.places_on_disk(&markers, false), kept);
+        assert_eq!(site.ok("index count vault counted").stdout.trim(), "50");
+        site.ok("index verify vault counted");
+
+        for _ in 0..2 {
+            site.restart_all(|| ()).await;
+        }
+        assert!(site.places_on_disk(&markers, true).is_subset(&kept));
+
+        let table = GUIDE.split("Erased data can remain in:").nth(1).unwrap().trim_start().lines();
+        let rows = Vec::from_iter(table.take_while(|line| line.starts_with('|')).skip(2));
+        let known =
+            PLACES.iter().filter_map(|(.., row)| *row).chain([ROCKSDB_ROW]).chain(OTHER_ROWS);
+        let known = Vec::from_iter(known);
+        assert!(
+            known.iter().all(|own| rows.iter().any(|row| row[2..].starts_with(own))),
+            "{rows:#?}"
+        );
+        assert_eq!(rows.len(), known.len(), "{rows:#?}");
     }
-    // The compaction must begin while the rows of this index are still being deleted.
-    site.ok("index drop vault dropped");
-    site.ok("delete vault dropped:0");
-    site.ok("cluster compact");
-    let kept = PLACES.iter().filter(|(.., row)| row.is_some()).map(|(place, ..)| *place).collect();
-    assert_eq!(site.places_on_disk(&markers, false), kept);
-    assert_eq!(site.ok("index count vault counted").stdout.trim(), "50");
-    site.ok("index verify vault counted");
-
-    for _ in 0..2 {
-        site.restart_all(|| ()).await;
-    }
-    assert!(site.places_on_disk(&markers, true).is_subset(&kept));
-
-    let table = GUIDE.split("Erased data can remain in:").nth(1).unwrap().trim_start().lines();
-    let rows = Vec::from_iter(table.take_while(|line| line.starts_with('|')).skip(2));
-    let known = PLACES.iter().filter_map(|(.., row)| *row).chain([ROCKSDB_ROW]).chain(OTHER_ROWS);
-    let known = Vec::from_iter(known);
-    assert!(known.iter().all(|own| rows.iter().any(|row| row[2..].starts_with(own))), "{rows:#?}");
-    assert_eq!(rows.len(), known.len(), "{rows:#?}");
 }

@@ -39,24 +39,6 @@ async fn with_copy(name: &'static str) -> Site {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_on_old_data_is_reported_and_counts_for_no_quorum_heavy() {
-    let mut site = with_copy("old-follower").await;
-    site.cluster.kill(2);
-    site.ok("set shop apples 4");
-    site.cluster.restart(2);
-    site.cluster.agree().await;
-    site.cluster.wipe(3);
-    std::fs::rename(site.path("copy"), site.cluster.data(3)).unwrap();
-    site.cluster.restart(3);
-    site.cluster.until_logged(1, "kvdb cluster remove 3").await;
-    site.until_served(3, "/readyz", "behind the leader").await;
-    assert!(site.ok("status").stdout.contains("node 3 has lost log entries"));
-    site.cluster.kill(2);
-    site.until_served(1, "/readyz?writes", "no quorum").await;
-    site.fails("status", "no quorum");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_of_a_running_node_does_not_take_its_place() {
     let site = with_copy("twin").await;
     let launch = Launch::of(1).flag("--cluster-secret", CLUSTER_SECRET);
@@ -84,25 +66,6 @@ async fn a_check_reads_from_disk_and_not_from_caches() {
     site.fails("cluster check", "no sound majority");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_check_names_the_node_with_a_damaged_table_heavy() {
-    let site = Site::start("check-disk", 3).await;
-    site.ok("cluster transfer 1");
-    // The damage must be in rows that nothing else reads: a node that meets it stops.
-    for key in 0..20 {
-        let value: String = std::iter::repeat_with(fastrand::alphanumeric).take(20_000).collect();
-        site.cluster.http.put(site.cluster.at(1, &format!("/shop/{key}")), value).expect(200).await;
-    }
-    site.cluster.agree().await;
-    site.ok("cluster compact");
-    site.ok("cluster check");
-    let tables = format!("'{}'/state/db-*/*.sst", site.cluster.data(3).display());
-    site.shell(&format!(
-        "printf rotten | dd conv=notrunc bs=1 seek=150000 of=$(ls -S {tables} | head -1)"
-    ));
-    site.fails("cluster check", "kvdb cluster renew");
-}
-
 /// A file that a start reads, and the offset at which it is damaged.
 const START_FILES: [(&str, u64); 4] = [
     ("log/segments/*.log", 20_000),
@@ -127,30 +90,76 @@ impl Site {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_check_finds_what_would_prevent_a_start_while_a_backup_is_still_possible_heavy() {
-    for file in START_FILES {
-        let site = Site::start("check-start", 1).await;
-        site.damage(1, file).await;
-        site.fails("cluster check", "kvdb backup create");
-        site.cluster.until_logged(1, "could not start again").await;
-        site.ok("backup create store");
-        site.ok("backup verify store");
-    }
-}
+mod ci {
+    use super::*;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_resync_repairs_what_would_prevent_a_start_heavy() {
-    let mut site = Site::start("resync-start", 3).await;
-    site.ok("cluster transfer 1");
-    for file in START_FILES {
-        site.damage(3, file).await;
-        site.fails("cluster check", "kvdb cluster renew");
-        site.ok(&format!("cluster renew --url {}", site.cluster.url(3)));
-        site.ok("cluster check");
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_follower_on_old_data_is_reported_and_counts_for_no_quorum() {
+        let mut site = with_copy("old-follower").await;
+        site.cluster.kill(2);
+        site.ok("set shop apples 4");
+        site.cluster.restart(2);
+        site.cluster.agree().await;
+        site.cluster.wipe(3);
+        std::fs::rename(site.path("copy"), site.cluster.data(3)).unwrap();
+        site.cluster.restart(3);
+        site.cluster.until_logged(1, "kvdb cluster remove 3").await;
+        site.until_served(3, "/readyz", "behind the leader").await;
+        assert!(site.ok("status").stdout.contains("node 3 has lost log entries"));
+        site.cluster.kill(2);
+        site.until_served(1, "/readyz?writes", "no quorum").await;
+        site.fails("status", "no quorum");
     }
-    site.cluster.kill(3);
-    site.cluster.restart(3);
-    site.cluster.ready().await;
-    site.cluster.agree().await;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_check_names_the_node_with_a_damaged_table() {
+        let site = Site::start("check-disk", 3).await;
+        site.ok("cluster transfer 1");
+        // The damage must be in rows that nothing else reads: a node that meets it stops.
+        for key in 0..20 {
+            let value: String =
+                std::iter::repeat_with(fastrand::alphanumeric).take(20_000).collect();
+            site.cluster
+                .http
+                .put(site.cluster.at(1, &format!("/shop/{key}")), value)
+                .expect(200)
+                .await;
+        }
+        site.cluster.agree().await;
+        site.ok("cluster compact");
+        site.ok("cluster check");
+        let tables = format!("'{}'/state/db-*/*.sst", site.cluster.data(3).display());
+        site.shell(&format!(
+            "printf rotten | dd conv=notrunc bs=1 seek=150000 of=$(ls -S {tables} | head -1)"
+        ));
+        site.fails("cluster check", "kvdb cluster renew");
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_check_finds_what_would_prevent_a_start_while_a_backup_is_still_possible() {
+        for file in START_FILES {
+            let site = Site::start("check-start", 1).await;
+            site.damage(1, file).await;
+            site.fails("cluster check", "kvdb backup create");
+            site.cluster.until_logged(1, "could not start again").await;
+            site.ok("backup create store");
+            site.ok("backup verify store");
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_resync_repairs_what_would_prevent_a_start() {
+        let mut site = Site::start("resync-start", 3).await;
+        site.ok("cluster transfer 1");
+        for file in START_FILES {
+            site.damage(3, file).await;
+            site.fails("cluster check", "kvdb cluster renew");
+            site.ok(&format!("cluster renew --url {}", site.cluster.url(3)));
+            site.ok("cluster check");
+        }
+        site.cluster.kill(3);
+        site.cluster.restart(3);
+        site.cluster.ready().await;
+        site.cluster.agree().await;
+    }
 }

@@ -51,27 +51,36 @@ async fn printed_times_restore_their_state_and_only_keys_count_as_expired() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restore_onto_a_full_disk_fails_ci() {
-    if !nix::unistd::geteuid().is_root() {
-        return tools::skip("mounting a small disk needs root");
+mod ci {
+    use super::*;
+
+    mod default_timing {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn a_restore_onto_a_full_disk_fails() {
+            if !nix::unistd::geteuid().is_root() {
+                return tools::skip("mounting a small disk needs root");
+            }
+            let site = Site::start("restore-full", 1).await;
+            let value: Vec<u8> =
+                std::iter::repeat_with(|| fastrand::u8(..)).take(1_000_000).collect();
+            for key in 0..70 {
+                site.cluster
+                    .http
+                    .put(site.cluster.at(1, &format!("/shop/{key}")), value.clone())
+                    .expect(200)
+                    .await;
+            }
+            site.ok("backup create store");
+            let script = "mkdir small; mount -t tmpfs -o size=4m tmpfs small; timeout -s KILL 30 \"$0\" restore --from store --data small";
+            let mut command = Command::new("unshare");
+            command
+                .args(["--mount", "sh", "-ec", script])
+                .arg(process::binary())
+                .current_dir(site.scenario.dir());
+            let output = CliOutput::of(&mut command);
+            assert!(!output.success && output.stderr.contains("no space on disk"), "{output:?}");
+        }
     }
-    let site = Site::start("restore-full", 1).await;
-    let value: Vec<u8> = std::iter::repeat_with(|| fastrand::u8(..)).take(1_000_000).collect();
-    for key in 0..70 {
-        site.cluster
-            .http
-            .put(site.cluster.at(1, &format!("/shop/{key}")), value.clone())
-            .expect(200)
-            .await;
-    }
-    site.ok("backup create store");
-    let script = "mkdir small; mount -t tmpfs -o size=4m tmpfs small; timeout -s KILL 30 \"$0\" restore --from store --data small";
-    let mut command = Command::new("unshare");
-    command
-        .args(["--mount", "sh", "-ec", script])
-        .arg(process::binary())
-        .current_dir(site.scenario.dir());
-    let output = CliOutput::of(&mut command);
-    assert!(!output.success && output.stderr.contains("no space on disk"), "{output:?}");
 }

@@ -46,10 +46,14 @@ async fn check(starts: u32, later_writes: u32) {
     put(&site, "/shop/later").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_member_that_is_ahead_of_a_rolled_back_leader_is_quarantined_heavy() {
-    // With one start, the leader wins the very term of the lost writes again. Twenty writes take it past them.
-    for (starts, later_writes) in [(3, 0), (1, 0), (1, 20)] {
-        check(starts, later_writes).await;
+mod ci {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn the_member_that_is_ahead_of_a_rolled_back_leader_is_quarantined() {
+        // With one start, the leader wins the very term of the lost writes again. Twenty writes take it past them.
+        for (starts, later_writes) in [(3, 0), (1, 0), (1, 20)] {
+            check(starts, later_writes).await;
+        }
     }
 }

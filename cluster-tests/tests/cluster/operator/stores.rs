@@ -45,52 +45,6 @@ async fn an_outage_of_s3_is_retried_and_is_no_corruption() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_age_survives_restarts_and_a_leader_with_another_store_heavy() {
-    let scenario = Scenario::begin("backup-age");
-    let launch = continuous(3, scenario.dir().join("store").display());
-    let mut site = Site::launch(scenario, launch).await;
-    let other = site.path("other").display().to_string();
-    site.cluster.stop(3).await;
-    site.cluster.process(3).set_flag("--backup-to", &other);
-    site.cluster.restart(3);
-    site.cluster.ready().await;
-    site.ok("cluster transfer 3");
-    site.ok("set shop apples 4");
-    site.until_backed_up(2).await;
-    assert_eq!(site.restored("store"), "4");
-
-    site.shell("mv store unmounted");
-    site.until_backup(2, |backup| backup.failure.is_some() && backup.age_seconds >= 4).await;
-    site.cluster.kill_all(&[1, 2, 3]);
-    (1..=3).for_each(|id| site.cluster.restart(id));
-    for id in [1, 2] {
-        assert!(site.until_backup(id, |_| true).await.age_seconds >= 4);
-    }
-    site.until_backup(1, |backup| backup.failure.is_some()).await;
-    assert!(!site.path("store").exists());
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_finds_reports_and_repairs_corruption_heavy() {
-    let scenario = Scenario::begin("backup-self-check");
-    let launch = continuous(1, scenario.dir().join("store").display());
-    let site = Site::launch(scenario, launch).await;
-    site.until_backup(1, |backup| backup.verified_at.is_some()).await;
-    site.until_served(1, "/metrics", "\nkvdb_backup_verify_failed 0").await;
-    site.shell("printf rot | dd conv=notrunc of=$(ls store/*/base/*/00001)");
-    site.until_served(1, "/metrics", "\nkvdb_backup_verify_failed 1").await;
-    site.until_backup(1, |backup| backup.verify_failure.is_none()).await;
-    assert_eq!(site.restored("store"), "3");
-    site.fails("backup verify store --all", "corrupt");
-
-    site.ok("backup create store --full");
-    site.shell("rm $(ls store/*.2-*/base/*/00001 | head -1)");
-    site.cluster.until_logged(1, "part 1 is missing").await;
-    site.shell("mv store aside; mkdir store");
-    site.cluster.until_logged(1, "the earlier backup is gone").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_encrypted_backup_needs_its_key() {
     let site = Site::start("backup-encrypted", 1).await;
     site.ok("backup keygen old");
@@ -181,33 +135,97 @@ impl Drop for KillOnDrop {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rclone_serves_the_set_up_of_the_manual_ci() {
-    if !tools::has("rclone") {
-        return;
+mod ci {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn the_age_survives_restarts_and_a_leader_with_another_store() {
+        let scenario = Scenario::begin("backup-age");
+        let launch = continuous(3, scenario.dir().join("store").display());
+        let mut site = Site::launch(scenario, launch).await;
+        let other = site.path("other").display().to_string();
+        site.cluster.stop(3).await;
+        site.cluster.process(3).set_flag("--backup-to", &other);
+        site.cluster.restart(3);
+        site.cluster.ready().await;
+        site.ok("cluster transfer 3");
+        site.ok("set shop apples 4");
+        site.until_backed_up(2).await;
+        assert_eq!(site.restored("store"), "4");
+
+        site.shell("mv store unmounted");
+        site.until_backup(2, |backup| backup.failure.is_some() && backup.age_seconds >= 4).await;
+        site.cluster.kill_all(&[1, 2, 3]);
+        (1..=3).for_each(|id| site.cluster.restart(id));
+        for id in [1, 2] {
+            assert!(site.until_backup(id, |_| true).await.age_seconds >= 4);
+        }
+        site.until_backup(1, |backup| backup.failure.is_some()).await;
+        assert!(!site.path("store").exists());
     }
-    let (scenario, address) = (Scenario::begin("rclone"), format!("127.0.0.1:{}", free_port()));
-    std::fs::create_dir_all(scenario.dir().join("s3/backups")).unwrap();
-    let mut rclone = Command::new("rclone");
-    rclone.args(["serve", "s3", "--config=", "--auth-key", "tests,secret", "--addr", &address]);
-    let _server =
-        KillOnDrop(rclone.arg(scenario.dir().join("s3")).stderr(Stdio::null()).spawn().unwrap());
-    wait::until("rclone", TIMEOUT, async || {
-        std::net::TcpStream::connect(&address).map_err(|error| error.to_string())
-    })
-    .await;
-    let mut env = faulty_s3::env(&format!("http://{address}"));
-    env[0].0 = "AWS_ENDPOINT_URL".to_owned();
-    env.push(("AWS_REGION".to_owned(), "eu-west-1".to_owned()));
-    let store = "s3://backups/some/prefix";
-    let site = Site::launch(scenario, continuous(3, store).env(env)).await;
-    site.until_backed_up(1).await;
-    site.ok("set shop apples 4");
-    site.until_backed_up(1).await;
-    assert_eq!(site.restored(store), "4");
-    site.ok(&format!("backup create {store} --full"));
-    site.ok(&format!("backup verify {store} --all"));
-    site.ok(&format!("backup prune {store} --keep 0"));
-    assert_eq!(site.ok(&format!("backup list {store}")).stdout.lines().count(), 1);
-    assert_eq!(site.restored(store), "4");
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_node_finds_reports_and_repairs_corruption() {
+        let scenario = Scenario::begin("backup-self-check");
+        let launch = continuous(1, scenario.dir().join("store").display());
+        let site = Site::launch(scenario, launch).await;
+        site.until_backup(1, |backup| backup.verified_at.is_some()).await;
+        site.until_served(1, "/metrics", "\nkvdb_backup_verify_failed 0").await;
+        site.shell("printf rot | dd conv=notrunc of=$(ls store/*/base/*/00001)");
+        site.until_served(1, "/metrics", "\nkvdb_backup_verify_failed 1").await;
+        site.until_backup(1, |backup| backup.verify_failure.is_none()).await;
+        assert_eq!(site.restored("store"), "3");
+        site.fails("backup verify store --all", "corrupt");
+
+        site.ok("backup create store --full");
+        site.shell("rm $(ls store/*.2-*/base/*/00001 | head -1)");
+        site.cluster.until_logged(1, "part 1 is missing").await;
+        site.shell("mv store aside; mkdir store");
+        site.cluster.until_logged(1, "the earlier backup is gone").await;
+    }
+
+    mod default_timing {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn rclone_serves_the_set_up_of_the_manual() {
+            if !tools::has("rclone") {
+                return;
+            }
+            let (scenario, address) =
+                (Scenario::begin("rclone"), format!("127.0.0.1:{}", free_port()));
+            std::fs::create_dir_all(scenario.dir().join("s3/backups")).unwrap();
+            let mut rclone = Command::new("rclone");
+            rclone.args([
+                "serve",
+                "s3",
+                "--config=",
+                "--auth-key",
+                "tests,secret",
+                "--addr",
+                &address,
+            ]);
+            let _server = KillOnDrop(
+                rclone.arg(scenario.dir().join("s3")).stderr(Stdio::null()).spawn().unwrap(),
+            );
+            wait::until("rclone", TIMEOUT, async || {
+                std::net::TcpStream::connect(&address).map_err(|error| error.to_string())
+            })
+            .await;
+            let mut env = faulty_s3::env(&format!("http://{address}"));
+            env[0].0 = "AWS_ENDPOINT_URL".to_owned();
+            env.push(("AWS_REGION".to_owned(), "eu-west-1".to_owned()));
+            let store = "s3://backups/some/prefix";
+            let site = Site::launch(scenario, continuous(3, store).env(env)).await;
+            site.until_backed_up(1).await;
+            site.ok("set shop apples 4");
+            site.until_backed_up(1).await;
+            assert_eq!(site.restored(store), "4");
+            site.ok(&format!("backup create {store} --full"));
+            site.ok(&format!("backup verify {store} --all"));
+            site.ok(&format!("backup prune {store} --keep 0"));
+            assert_eq!(site.ok(&format!("backup list {store}")).stdout.lines().count(), 1);
+            assert_eq!(site.restored(store), "4");
+        }
+    }
 }

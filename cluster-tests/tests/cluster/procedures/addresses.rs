@@ -9,33 +9,6 @@ use cluster_tests::wait::{self, holds};
 
 use super::{PATIENCE, Trial};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_move_to_other_addresses_sized_timed() {
-    let mut trial = Trial::begin_draining("move", Launch::of(3)).await;
-    let fixed = trial.leader_first().await[0];
-    for id in trial.cluster.others(fixed) {
-        trial.scenario.phase(&format!("node {id} restarts at other ports"));
-        trial.restart(id, |cluster| cluster.move_nodes(&[id])).await;
-        until_all_know(&trial.cluster).await;
-    }
-    let (scenario, mut cluster) = trial.end().await;
-
-    scenario.phase("all nodes move at once");
-    for id in cluster.ids() {
-        cluster.stop(id).await;
-    }
-    cluster.move_nodes(&cluster.ids());
-    for id in cluster.ids() {
-        cluster.restart(id);
-    }
-    cluster.ready().await;
-    until_all_know(&cluster).await;
-    let follower = cluster.followers().await[0];
-    let called = cluster.http.post(cluster.at(follower, "/counted/scripts/add"), "").follow();
-    called.must(Duration::from_secs(5)).await;
-    cluster.agree().await;
-}
-
 /// A leader that was started with the address of another node must not have the membership take it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_address_is_not_taken() {
@@ -76,4 +49,44 @@ async fn until_all_know(cluster: &Cluster) {
         Ok(())
     })
     .await;
+}
+
+mod ci {
+    use super::*;
+
+    mod alone {
+        use super::*;
+
+        mod sized {
+            use super::*;
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn nodes_move_to_other_addresses() {
+                let mut trial = Trial::begin_draining("move", Launch::of(3)).await;
+                let fixed = trial.leader_first().await[0];
+                for id in trial.cluster.others(fixed) {
+                    trial.scenario.phase(&format!("node {id} restarts at other ports"));
+                    trial.restart(id, |cluster| cluster.move_nodes(&[id])).await;
+                    until_all_know(&trial.cluster).await;
+                }
+                let (scenario, mut cluster) = trial.end().await;
+
+                scenario.phase("all nodes move at once");
+                for id in cluster.ids() {
+                    cluster.stop(id).await;
+                }
+                cluster.move_nodes(&cluster.ids());
+                for id in cluster.ids() {
+                    cluster.restart(id);
+                }
+                cluster.ready().await;
+                until_all_know(&cluster).await;
+                let follower = cluster.followers().await[0];
+                let called =
+                    cluster.http.post(cluster.at(follower, "/counted/scripts/add"), "").follow();
+                called.must(Duration::from_secs(5)).await;
+                cluster.agree().await;
+            }
+        }
+    }
 }

@@ -9,21 +9,6 @@ use super::Trial;
 
 const NEW_SECRET: &str = "new-secret-of-the-tests";
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_cluster_secret_is_exchanged_one_node_after_the_other_sized_timed() {
-    let mut trial = Trial::begin_draining("secret", Launch::of(3)).await;
-    round(&mut trial, "the nodes learn the new secret", CLUSTER_SECRET, Some(NEW_SECRET)).await;
-    trial.scenario.phase("a node that knows only the new secret joins");
-    trial.cluster.add_node(4, NEW_SECRET);
-    trial.cluster.ready().await;
-    round(&mut trial, "the nodes forget the old secret", NEW_SECRET, None).await;
-    if sized(false, true) {
-        round(&mut trial, "the way back: both", NEW_SECRET, Some(CLUSTER_SECRET)).await;
-        round(&mut trial, "the old secret alone", CLUSTER_SECRET, None).await;
-    }
-    trial.end().await;
-}
-
 /// Restarts each node with these secrets, the leader first.
 async fn round(trial: &mut Trial, phase: &str, secret: &str, other: Option<&str>) {
     trial.scenario.phase(phase);
@@ -38,5 +23,38 @@ async fn round(trial: &mut Trial, phase: &str, secret: &str, other: Option<&str>
                 process.set_flag("--config", &file.display().to_string());
             })
             .await;
+    }
+}
+
+mod ci {
+    use super::*;
+
+    mod alone {
+        use super::*;
+
+        mod sized {
+            use super::*;
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn the_cluster_secret_is_exchanged_one_node_after_the_other() {
+                let mut trial = Trial::begin_draining("secret", Launch::of(3)).await;
+                round(
+                    &mut trial,
+                    "the nodes learn the new secret",
+                    CLUSTER_SECRET,
+                    Some(NEW_SECRET),
+                )
+                .await;
+                trial.scenario.phase("a node that knows only the new secret joins");
+                trial.cluster.add_node(4, NEW_SECRET);
+                trial.cluster.ready().await;
+                round(&mut trial, "the nodes forget the old secret", NEW_SECRET, None).await;
+                if sized(false, true) {
+                    round(&mut trial, "the way back: both", NEW_SECRET, Some(CLUSTER_SECRET)).await;
+                    round(&mut trial, "the old secret alone", CLUSTER_SECRET, None).await;
+                }
+                trial.end().await;
+            }
+        }
     }
 }

@@ -15,55 +15,6 @@ use tokio::net::TcpStream;
 
 use super::{PATIENCE, Trial, calls};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_go_from_plain_to_tls_and_to_a_new_ca_sized_timed() {
-    let mut trial = Trial::begin_draining("peer-tls", Launch::of(3)).await;
-    let certificates = Certificates::create(trial.scenario.dir().join("certs"));
-    for mode in ["allow", "require"] {
-        trial
-            .scenario
-            .phase(&format!("restart each node with --peer-tls {mode}, the leader first"));
-        for id in trial.leader_first().await {
-            let pair = ["pem", "key"].map(|kind| certificates.text(&format!("node-{id}.{kind}")));
-            trial
-                .restart(id, |cluster| {
-                    let process = cluster.process(id);
-                    process.set_flag("--peer-tls-cert", &pair[0]);
-                    process.set_flag("--peer-tls-key", &pair[1]);
-                    process.set_flag("--peer-tls-ca", &certificates.text("trusted.pem"));
-                    process.set_flag("--peer-tls", mode);
-                })
-                .await;
-        }
-    }
-    let plain = trial.cluster.http.post(format!("http://{}/peer/hello", trial.cluster.peer(1)), "");
-    assert!(plain.expect(426).await.text().contains("only TLS"));
-
-    let mut read = 0;
-    trial.scenario.phase("new certificates");
-    for id in 1..=3 {
-        certificates.run(&["node", &id.to_string(), "--renew"]);
-    }
-    next_files(&mut trial, &mut read).await;
-    trial.scenario.phase("a new CA: trust both");
-    let new = Certificates::create(trial.scenario.dir().join("new-certs"));
-    certificates.trust(&[&certificates.path("ca.pem"), &new.path("ca.pem")]);
-    next_files(&mut trial, &mut read).await;
-    trial.scenario.phase("certificates of the new CA");
-    for name in (1..=3).flat_map(|id| [format!("node-{id}.key"), format!("node-{id}.pem")]) {
-        fs::copy(new.path(&name), certificates.path(&name)).unwrap();
-    }
-    next_files(&mut trial, &mut read).await;
-    trial.scenario.phase("trust the new CA only");
-    certificates.trust(&[&new.path("ca.pem")]);
-    next_files(&mut trial, &mut read).await;
-    trial.scenario.phase("each node restarts, and is let in by its new certificate");
-    for id in trial.leader_first().await {
-        trial.restart(id, |_| ()).await;
-    }
-    trial.end().await;
-}
-
 /// Waits until every node has read its files once more.
 async fn next_files(trial: &mut Trial, read: &mut usize) {
     *read += 1;
@@ -78,46 +29,6 @@ async fn next_files(trial: &mut Trial, read: &mut usize) {
     })
     .await;
     trial.load.more_acked(calls(), PATIENCE).await;
-}
-
-/// The others still trust the old CA, and close nothing by themselves.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_forgets_a_ca_closes_the_connections_that_it_opened_sized_timed() {
-    let certificates = tempfile::tempdir().unwrap();
-    let certificates = Certificates::create(certificates.path().to_owned());
-    let launch = Launch::of(3)
-        .flag("--peer-tls-cert", certificates.text("node-{node}.pem"))
-        .flag("--peer-tls-key", certificates.text("node-{node}.key"))
-        .flag("--peer-tls-ca", certificates.text("trusted-{node}.pem"));
-    let new = tempfile::tempdir().unwrap();
-    let new = Certificates::create(new.path().to_owned());
-    let both = [certificates.path("ca.pem"), new.path("ca.pem")].map(|ca| fs::read(ca).unwrap());
-    for id in 1..=3 {
-        fs::write(certificates.path(&format!("trusted-{id}.pem")), both.concat()).unwrap();
-    }
-    let mut trial = Trial::begin("forgotten-ca", launch).await;
-    let leader = trial.cluster.leader().await;
-    trial.scenario.phase("certificates of the new CA");
-    for name in (1..=3).flat_map(|id| [format!("node-{id}.key"), format!("node-{id}.pem")]) {
-        fs::copy(new.path(&name), certificates.path(&name)).unwrap();
-    }
-    next_files(&mut trial, &mut 0).await;
-    let others = trial.cluster.others(leader);
-    let ports: Vec<u16> = others.iter().map(|id| port(trial.cluster.peer(*id))).collect();
-    let pid = trial.cluster.process(leader).pid();
-    let before = connections(pid, &ports);
-    assert!(before.len() >= 4, "streams of entries and of heartbeats: {before:?}");
-
-    trial.scenario.phase("the leader forgets the old CA");
-    let trusted = certificates.path(&format!("trusted-{leader}.pem"));
-    fs::copy(new.path("ca.pem"), trusted).unwrap();
-    wait::until("its old connections to end", PATIENCE, async || {
-        let left: Vec<_> = connections(pid, &ports).intersection(&before).copied().collect();
-        holds(left.is_empty(), || format!("connections from the ports {left:?}"))
-    })
-    .await;
-    assert_eq!(trial.cluster.leader().await, leader, "there was an election");
-    trial.end().await;
 }
 
 fn port(address: &str) -> u16 {
@@ -214,34 +125,6 @@ async fn restart_all(cluster: &mut Cluster, certificates: &Certificates, mode: &
     cluster.ready().await;
 }
 
-/// A peer port shakes hands with each connection by itself: those that say nothing keep no other waiting.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn silent_connections_to_peer_ports_cause_no_election_sized_timed() {
-    let certificates = tempfile::tempdir().unwrap();
-    let certificates = Certificates::create(certificates.path().to_owned());
-    let launch = Launch::of(3)
-        .flag("--peer-tls-cert", certificates.text("node-{node}.pem"))
-        .flag("--peer-tls-key", certificates.text("node-{node}.key"))
-        .flag("--peer-tls-ca", certificates.text("trusted.pem"));
-    let mut trial = Trial::begin("silent", launch).await;
-    let leader = trial.cluster.leader().await;
-    let term = trial.cluster.try_status(leader).await.unwrap().term;
-    trial.scenario.phase("100 connections to each peer port that say nothing");
-    let mut silent = Vec::new();
-    for id in trial.cluster.ids() {
-        for _ in 0..100 {
-            silent.push(TcpStream::connect(trial.cluster.peer(id)).await.unwrap());
-        }
-    }
-    let held = Instant::now();
-    while held.elapsed() < Duration::from_secs(3) {
-        trial.load.more_acked(calls(), PATIENCE).await;
-    }
-    assert_eq!(trial.cluster.try_status(leader).await.unwrap().term, term, "there was an election");
-    drop(silent);
-    trial.end().await;
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_needs_no_cas_of_the_system() {
     let scenario = Scenario::begin("no-cas");
@@ -252,4 +135,150 @@ async fn a_node_needs_no_cas_of_the_system() {
     let mut cluster = Cluster::launch_at(&Launch::of(1), scenario.dir().to_owned(), vec![place]);
     cluster.ready().await;
     cluster.create_bucket(1, "b", "").await;
+}
+
+mod ci {
+    use super::*;
+
+    mod alone {
+        use super::*;
+
+        mod sized {
+            use super::*;
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn nodes_go_from_plain_to_tls_and_to_a_new_ca() {
+                let mut trial = Trial::begin_draining("peer-tls", Launch::of(3)).await;
+                let certificates = Certificates::create(trial.scenario.dir().join("certs"));
+                for mode in ["allow", "require"] {
+                    trial.scenario.phase(&format!(
+                        "restart each node with --peer-tls {mode}, the leader first"
+                    ));
+                    for id in trial.leader_first().await {
+                        let pair = ["pem", "key"]
+                            .map(|kind| certificates.text(&format!("node-{id}.{kind}")));
+                        trial
+                            .restart(id, |cluster| {
+                                let process = cluster.process(id);
+                                process.set_flag("--peer-tls-cert", &pair[0]);
+                                process.set_flag("--peer-tls-key", &pair[1]);
+                                process
+                                    .set_flag("--peer-tls-ca", &certificates.text("trusted.pem"));
+                                process.set_flag("--peer-tls", mode);
+                            })
+                            .await;
+                    }
+                }
+                let plain = trial
+                    .cluster
+                    .http
+                    .post(format!("http://{}/peer/hello", trial.cluster.peer(1)), "");
+                assert!(plain.expect(426).await.text().contains("only TLS"));
+
+                let mut read = 0;
+                trial.scenario.phase("new certificates");
+                for id in 1..=3 {
+                    certificates.run(&["node", &id.to_string(), "--renew"]);
+                }
+                next_files(&mut trial, &mut read).await;
+                trial.scenario.phase("a new CA: trust both");
+                let new = Certificates::create(trial.scenario.dir().join("new-certs"));
+                certificates.trust(&[&certificates.path("ca.pem"), &new.path("ca.pem")]);
+                next_files(&mut trial, &mut read).await;
+                trial.scenario.phase("certificates of the new CA");
+                for name in
+                    (1..=3).flat_map(|id| [format!("node-{id}.key"), format!("node-{id}.pem")])
+                {
+                    fs::copy(new.path(&name), certificates.path(&name)).unwrap();
+                }
+                next_files(&mut trial, &mut read).await;
+                trial.scenario.phase("trust the new CA only");
+                certificates.trust(&[&new.path("ca.pem")]);
+                next_files(&mut trial, &mut read).await;
+                trial.scenario.phase("each node restarts, and is let in by its new certificate");
+                for id in trial.leader_first().await {
+                    trial.restart(id, |_| ()).await;
+                }
+                trial.end().await;
+            }
+
+            /// The others still trust the old CA, and close nothing by themselves.
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn a_node_that_forgets_a_ca_closes_the_connections_that_it_opened() {
+                let certificates = tempfile::tempdir().unwrap();
+                let certificates = Certificates::create(certificates.path().to_owned());
+                let launch = Launch::of(3)
+                    .flag("--peer-tls-cert", certificates.text("node-{node}.pem"))
+                    .flag("--peer-tls-key", certificates.text("node-{node}.key"))
+                    .flag("--peer-tls-ca", certificates.text("trusted-{node}.pem"));
+                let new = tempfile::tempdir().unwrap();
+                let new = Certificates::create(new.path().to_owned());
+                let both = [certificates.path("ca.pem"), new.path("ca.pem")]
+                    .map(|ca| fs::read(ca).unwrap());
+                for id in 1..=3 {
+                    fs::write(certificates.path(&format!("trusted-{id}.pem")), both.concat())
+                        .unwrap();
+                }
+                let mut trial = Trial::begin("forgotten-ca", launch).await;
+                let leader = trial.cluster.leader().await;
+                trial.scenario.phase("certificates of the new CA");
+                for name in
+                    (1..=3).flat_map(|id| [format!("node-{id}.key"), format!("node-{id}.pem")])
+                {
+                    fs::copy(new.path(&name), certificates.path(&name)).unwrap();
+                }
+                next_files(&mut trial, &mut 0).await;
+                let others = trial.cluster.others(leader);
+                let ports: Vec<u16> =
+                    others.iter().map(|id| port(trial.cluster.peer(*id))).collect();
+                let pid = trial.cluster.process(leader).pid();
+                let before = connections(pid, &ports);
+                assert!(before.len() >= 4, "streams of entries and of heartbeats: {before:?}");
+
+                trial.scenario.phase("the leader forgets the old CA");
+                let trusted = certificates.path(&format!("trusted-{leader}.pem"));
+                fs::copy(new.path("ca.pem"), trusted).unwrap();
+                wait::until("its old connections to end", PATIENCE, async || {
+                    let left: Vec<_> =
+                        connections(pid, &ports).intersection(&before).copied().collect();
+                    holds(left.is_empty(), || format!("connections from the ports {left:?}"))
+                })
+                .await;
+                assert_eq!(trial.cluster.leader().await, leader, "there was an election");
+                trial.end().await;
+            }
+
+            /// A peer port shakes hands with each connection by itself: those that say nothing keep no other waiting.
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn silent_connections_to_peer_ports_cause_no_election() {
+                let certificates = tempfile::tempdir().unwrap();
+                let certificates = Certificates::create(certificates.path().to_owned());
+                let launch = Launch::of(3)
+                    .flag("--peer-tls-cert", certificates.text("node-{node}.pem"))
+                    .flag("--peer-tls-key", certificates.text("node-{node}.key"))
+                    .flag("--peer-tls-ca", certificates.text("trusted.pem"));
+                let mut trial = Trial::begin("silent", launch).await;
+                let leader = trial.cluster.leader().await;
+                let term = trial.cluster.try_status(leader).await.unwrap().term;
+                trial.scenario.phase("100 connections to each peer port that say nothing");
+                let mut silent = Vec::new();
+                for id in trial.cluster.ids() {
+                    for _ in 0..100 {
+                        silent.push(TcpStream::connect(trial.cluster.peer(id)).await.unwrap());
+                    }
+                }
+                let held = Instant::now();
+                while held.elapsed() < Duration::from_secs(3) {
+                    trial.load.more_acked(calls(), PATIENCE).await;
+                }
+                assert_eq!(
+                    trial.cluster.try_status(leader).await.unwrap().term,
+                    term,
+                    "there was an election"
+                );
+                drop(silent);
+                trial.end().await;
+            }
+        }
+    }
 }

@@ -54,13 +54,6 @@ async fn data_of_the_latest_release_opens_whole() {
     opens_whole(latest()).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn data_of_earlier_releases_opens_whole_heavy() {
-    for release in since("0.1").filter(|release| *release != latest()) {
-        opens_whole(release).await;
-    }
-}
-
 async fn opens_whole(release: &str) {
     let (scenario, data) = (Scenario::begin("released-data"), data_of(release));
     let [reads, writes] = ["reads.jsonl", "writes.jsonl"].map(|name| read(&data.join(name)));
@@ -86,20 +79,6 @@ async fn opens_whole(release: &str) {
         run_transcript(&scenario, &cluster, &data.join("commands.md")).await;
     }
     cluster.agree().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn backups_restore_whole_heavy() {
-    for release in since("0.2") {
-        restores_whole(release, "backup", &[]).await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn encrypted_backups_restore_whole_heavy() {
-    for release in since("0.4") {
-        restores_whole(release, "backup-encrypted", &["--backup-key-file", "backup.key"]).await;
-    }
 }
 
 async fn restores_whole(release: &str, archive: &str, options: &[&str]) {
@@ -160,59 +139,10 @@ async fn the_log_of_a_backup_is_replayed_under_its_own_version() {
     assert_eq!(reply.header("etag"), Some("\"1000004\""));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn exports_of_every_format_import_whole_heavy() {
-    let scenario = Scenario::begin("released-export");
-    let cluster = Launch::of(1).start(&scenario).await;
-    for release in since("0.2") {
-        let exports = exports_of(release);
-        assert!(!exports.is_empty(), "release {release} has no export");
-        for (number, file) in exports.iter().enumerate() {
-            scenario.phase(&file.display().to_string());
-            let bucket = format!("copy-{}-{number}", release.replace('.', "-"));
-            let (then, mut now) = if file.ends_with("export.jsonl") {
-                import_and_export(&cluster, &bucket, file)
-            } else {
-                import_and_export_app(&cluster, &bucket, file)
-            };
-            if release == "0.3" && file.ends_with("export-app.jsonl") {
-                // Unlike later ones, this export has no line for the job that `app.toml` declares.
-                let declared = now.iter().position(|line| line["job"]["id"] == "app:leap");
-                now.remove(declared.expect("the import has scheduled the declared job"));
-            }
-            then.iter().zip(&now).for_each(|(then, now)| assert_eq!(then, now));
-            assert_eq!(then.len(), now.len());
-        }
-    }
-}
-
 fn exports_of(release: &str) -> Vec<PathBuf> {
     let data = data_of(release);
     let names = names_in(&data).into_iter().filter(|name| name.starts_with("export"));
     names.map(|name| data.join(name)).collect()
-}
-
-/// Compares the responses with those that each release gave after it had imported its exports.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn imported_buckets_work_as_in_their_release_heavy() {
-    for release in since("0.4") {
-        let scenario = Scenario::begin("released-import");
-        scenario.phase(&format!("import the exports of {release}"));
-        let cluster = Launch::of(1).start(&scenario).await;
-        let exchanges = read(&data_of(release).join("imported.jsonl"));
-        for file in exports_of(release) {
-            let header: Value = serde_json::from_str(read(&file).lines().next().unwrap()).unwrap();
-            let source = header["bucket"].as_str().unwrap();
-            let bucket = format!("{}copy", source.strip_suffix('a').unwrap());
-            if exchanges.contains(&bucket) {
-                let import =
-                    ["bucket", "import", &bucket, file.to_str().unwrap(), "--secret-key", "s"];
-                let imported = cluster.cli(1, &import);
-                assert!(imported.success, "{imported:?}");
-            }
-        }
-        check_responses(&cluster, 1, &exchanges).await;
-    }
 }
 
 /// Like [`import_and_export`], without the fields that differ between an app and its copy.
@@ -342,4 +272,79 @@ async fn check_responses(cluster: &Cluster, id: u64, exchanges: &str) {
         }
     }
     assert!(failures.is_empty(), "\n{}", failures.join("\n"));
+}
+
+mod ci {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn data_of_earlier_releases_opens_whole() {
+        for release in since("0.1").filter(|release| *release != latest()) {
+            opens_whole(release).await;
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn backups_restore_whole() {
+        for release in since("0.2") {
+            restores_whole(release, "backup", &[]).await;
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn encrypted_backups_restore_whole() {
+        for release in since("0.4") {
+            restores_whole(release, "backup-encrypted", &["--backup-key-file", "backup.key"]).await;
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn exports_of_every_format_import_whole() {
+        let scenario = Scenario::begin("released-export");
+        let cluster = Launch::of(1).start(&scenario).await;
+        for release in since("0.2") {
+            let exports = exports_of(release);
+            assert!(!exports.is_empty(), "release {release} has no export");
+            for (number, file) in exports.iter().enumerate() {
+                scenario.phase(&file.display().to_string());
+                let bucket = format!("copy-{}-{number}", release.replace('.', "-"));
+                let (then, mut now) = if file.ends_with("export.jsonl") {
+                    import_and_export(&cluster, &bucket, file)
+                } else {
+                    import_and_export_app(&cluster, &bucket, file)
+                };
+                if release == "0.3" && file.ends_with("export-app.jsonl") {
+                    // Unlike later ones, this export has no line for the job that `app.toml` declares.
+                    let declared = now.iter().position(|line| line["job"]["id"] == "app:leap");
+                    now.remove(declared.expect("the import has scheduled the declared job"));
+                }
+                then.iter().zip(&now).for_each(|(then, now)| assert_eq!(then, now));
+                assert_eq!(then.len(), now.len());
+            }
+        }
+    }
+
+    /// Compares the responses with those that each release gave after it had imported its exports.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn imported_buckets_work_as_in_their_release() {
+        for release in since("0.4") {
+            let scenario = Scenario::begin("released-import");
+            scenario.phase(&format!("import the exports of {release}"));
+            let cluster = Launch::of(1).start(&scenario).await;
+            let exchanges = read(&data_of(release).join("imported.jsonl"));
+            for file in exports_of(release) {
+                let header: Value =
+                    serde_json::from_str(read(&file).lines().next().unwrap()).unwrap();
+                let source = header["bucket"].as_str().unwrap();
+                let bucket = format!("{}copy", source.strip_suffix('a').unwrap());
+                if exchanges.contains(&bucket) {
+                    let import =
+                        ["bucket", "import", &bucket, file.to_str().unwrap(), "--secret-key", "s"];
+                    let imported = cluster.cli(1, &import);
+                    assert!(imported.success, "{imported:?}");
+                }
+            }
+            check_responses(&cluster, 1, &exchanges).await;
+        }
+    }
 }

@@ -68,15 +68,6 @@ async fn come_back(release: &str, first: &[u64], late: &[u64]) {
     killed.cluster.agree().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_is_lost_if_all_nodes_or_any_two_come_back_heavy() {
-    let orders: [(&[u64], &[u64]); 4] =
-        [(&[1, 2, 3], &[]), (&[1, 2], &[3]), (&[1, 3], &[2]), (&[2, 3], &[1])];
-    for release in since("0.1") {
-        join_all(orders.map(|(first, late)| come_back(release, first, late))).await;
-    }
-}
-
 /// Kills the first leader after it has begun the raise. With slow syncs, the raise is then in flight.
 async fn interrupt_the_raise(release: &str) {
     let mut killed = Killed::of(release);
@@ -97,11 +88,24 @@ async fn interrupt_the_raise(release: &str) {
     killed.cluster.agree().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_is_lost_if_the_leader_is_killed_during_the_raise_heavy() {
-    // The later ones need no raise.
-    let releases: Vec<_> = since("0.1").take_while(|release| *release != "0.8").collect();
-    for some in releases.chunks(4) {
-        join_all(some.iter().map(|release| interrupt_the_raise(release))).await;
+mod ci {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn nothing_is_lost_if_all_nodes_or_any_two_come_back() {
+        let orders: [(&[u64], &[u64]); 4] =
+            [(&[1, 2, 3], &[]), (&[1, 2], &[3]), (&[1, 3], &[2]), (&[2, 3], &[1])];
+        for release in since("0.1") {
+            join_all(orders.map(|(first, late)| come_back(release, first, late))).await;
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn nothing_is_lost_if_the_leader_is_killed_during_the_raise() {
+        // The later ones need no raise.
+        let releases: Vec<_> = since("0.1").take_while(|release| *release != "0.8").collect();
+        for some in releases.chunks(4) {
+            join_all(some.iter().map(|release| interrupt_the_raise(release))).await;
+        }
     }
 }

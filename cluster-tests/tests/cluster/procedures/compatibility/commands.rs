@@ -122,86 +122,101 @@ async fn check_jobs(cluster: &Cluster, bucket: &str) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_work_in_the_latest_release_ci() {
-    let Some(released) = release() else { return };
-    let mut shell = Shell::start(&released).await;
-    queue(&shell.cluster, "shop", "push?attempts=1", "dead").await;
-    queue(&shell.cluster, "shop", "push", "before").await;
-    shell.upgrade().await;
-    let Shell { cluster, scenario, .. } = &shell;
-    let taken = queue(cluster, "shop", "take", "").await;
-    let nack = format!("nack?receipt={}", taken["receipt"].as_str().unwrap());
-    for (action, body) in [(&*nack, ""), ("push", "after"), ("push?delay=999", "delayed")] {
-        queue(cluster, "shop", action, body).await;
-    }
-    // The directory keeps this bucket's last revision, and the backup has that row.
-    cluster.create_bucket(1, "gone", "").await;
-    cluster.http.post(cluster.at(1, "/-/buckets/gone/revision?above=9999"), "").expect(200).await;
-    cluster.http.call("DELETE", cluster.at(1, "/gone/?confirm=gone")).expect(200).await;
-    shell.work();
-    assert_eq!(shell.ok("lock shop deploy -- echo locked"), "locked\n");
-    check_jobs(cluster, "imported").await;
-    check_jobs(cluster, "restored").await;
+mod ci {
+    use super::*;
 
-    // This takes the jobs, which the restore must bring back.
-    check_jobs(cluster, "shop").await;
-    shell.ok("restore --from store --bucket shop --in-place --yes");
-    shell.ok("backup create store");
-    shell.ok("backup verify store");
-    let launch = Launch::of(1).flag("--trusted-proxies", "127.0.0.0/8");
-    let mut target = Cluster::launch(&launch, scenario.dir().join("target"));
-    target.ready().await;
-    for action in ["--forward", "--finish"] {
-        let to = format!("--to {} --to-admin-key {ADMIN_KEY}", target.url(1));
-        shell.ok(&format!("bucket move shop --yes {to} {action}"));
-    }
-    assert_eq!(shell.ok("get shop apples"), "5");
-    check_jobs(&target, "shop").await;
-}
+    mod default_timing {
+        use super::*;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_starts_above_a_bucket_that_follows_a_raised_one_ci() {
-    let Some(released) = release() else { return };
-    let mut shell = Shell::start(&released).await;
-    shell.upgrade().await;
-    let Shell { cluster, scenario, .. } = &shell;
-    let names = ["created", "imported", "moved"];
-    for name in names {
-        cluster.create_bucket(1, name, "").await;
-        let raise = cluster.at(1, &format!("/-/buckets/{name}/revision?above=1000000"));
-        cluster.http.post(raise, "").expect(200).await;
-        cluster
-            .http
-            .call("DELETE", cluster.at(1, &format!("/{name}/?confirm={name}")))
-            .expect(200)
-            .await;
-    }
-    // The buckets are created after the base, so the old command must compute their revisions from the log.
-    shell.ok("backup create store");
-    shell.ok("bucket create --id created --secret-key s");
-    fs::write(scenario.dir().join("export"), shell.ok("bucket export shop")).unwrap();
-    shell.ok("bucket import imported export --secret-key s");
-    let mut source = Cluster::launch(&Launch::of(1), scenario.dir().join("source"));
-    source.ready().await;
-    source.ok("bucket create --id moved --secret-key s");
-    source
-        .ok(&format!("bucket move moved --yes --to {} --to-admin-key {ADMIN_KEY}", cluster.url(1)));
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn all_work_in_the_latest_release() {
+            let Some(released) = release() else { return };
+            let mut shell = Shell::start(&released).await;
+            queue(&shell.cluster, "shop", "push?attempts=1", "dead").await;
+            queue(&shell.cluster, "shop", "push", "before").await;
+            shell.upgrade().await;
+            let Shell { cluster, scenario, .. } = &shell;
+            let taken = queue(cluster, "shop", "take", "").await;
+            let nack = format!("nack?receipt={}", taken["receipt"].as_str().unwrap());
+            for (action, body) in [(&*nack, ""), ("push", "after"), ("push?delay=999", "delayed")] {
+                queue(cluster, "shop", action, body).await;
+            }
+            // The directory keeps this bucket's last revision, and the backup has that row.
+            cluster.create_bucket(1, "gone", "").await;
+            cluster
+                .http
+                .post(cluster.at(1, "/-/buckets/gone/revision?above=9999"), "")
+                .expect(200)
+                .await;
+            cluster.http.call("DELETE", cluster.at(1, "/gone/?confirm=gone")).expect(200).await;
+            shell.work();
+            assert_eq!(shell.ok("lock shop deploy -- echo locked"), "locked\n");
+            check_jobs(cluster, "imported").await;
+            check_jobs(cluster, "restored").await;
 
-    let write = async |bucket: &str, key: &str| {
-        let url = cluster.at(1, &format!("/{bucket}/pears"));
-        let reply = cluster.http.post(url, "7").bearer(key).expect(200).await;
-        reply.header("x-kvdb-revision").unwrap().parse::<u64>().unwrap()
-    };
-    let mut too_low = Vec::new();
-    for name in names {
-        let last = write(name, "s").await;
-        assert!(last > 1_000_000, "{name}: {last}");
-        shell.ok("backup create store");
-        let copy = format!("{name}-copy");
-        let restored = shell.ok(&format!("restore --from store --bucket {name} --as {copy}"));
-        let first = write(&copy, restored.split_whitespace().next_back().unwrap()).await;
-        too_low.extend((first <= last).then_some((name, first, last)));
+            // This takes the jobs, which the restore must bring back.
+            check_jobs(cluster, "shop").await;
+            shell.ok("restore --from store --bucket shop --in-place --yes");
+            shell.ok("backup create store");
+            shell.ok("backup verify store");
+            let launch = Launch::of(1).flag("--trusted-proxies", "127.0.0.0/8");
+            let mut target = Cluster::launch(&launch, scenario.dir().join("target"));
+            target.ready().await;
+            for action in ["--forward", "--finish"] {
+                let to = format!("--to {} --to-admin-key {ADMIN_KEY}", target.url(1));
+                shell.ok(&format!("bucket move shop --yes {to} {action}"));
+            }
+            assert_eq!(shell.ok("get shop apples"), "5");
+            check_jobs(&target, "shop").await;
+        }
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn a_copy_starts_above_a_bucket_that_follows_a_raised_one() {
+            let Some(released) = release() else { return };
+            let mut shell = Shell::start(&released).await;
+            shell.upgrade().await;
+            let Shell { cluster, scenario, .. } = &shell;
+            let names = ["created", "imported", "moved"];
+            for name in names {
+                cluster.create_bucket(1, name, "").await;
+                let raise = cluster.at(1, &format!("/-/buckets/{name}/revision?above=1000000"));
+                cluster.http.post(raise, "").expect(200).await;
+                cluster
+                    .http
+                    .call("DELETE", cluster.at(1, &format!("/{name}/?confirm={name}")))
+                    .expect(200)
+                    .await;
+            }
+            // The buckets are created after the base, so the old command must compute their revisions from the log.
+            shell.ok("backup create store");
+            shell.ok("bucket create --id created --secret-key s");
+            fs::write(scenario.dir().join("export"), shell.ok("bucket export shop")).unwrap();
+            shell.ok("bucket import imported export --secret-key s");
+            let mut source = Cluster::launch(&Launch::of(1), scenario.dir().join("source"));
+            source.ready().await;
+            source.ok("bucket create --id moved --secret-key s");
+            source.ok(&format!(
+                "bucket move moved --yes --to {} --to-admin-key {ADMIN_KEY}",
+                cluster.url(1)
+            ));
+
+            let write = async |bucket: &str, key: &str| {
+                let url = cluster.at(1, &format!("/{bucket}/pears"));
+                let reply = cluster.http.post(url, "7").bearer(key).expect(200).await;
+                reply.header("x-kvdb-revision").unwrap().parse::<u64>().unwrap()
+            };
+            let mut too_low = Vec::new();
+            for name in names {
+                let last = write(name, "s").await;
+                assert!(last > 1_000_000, "{name}: {last}");
+                shell.ok("backup create store");
+                let copy = format!("{name}-copy");
+                let restored =
+                    shell.ok(&format!("restore --from store --bucket {name} --as {copy}"));
+                let first = write(&copy, restored.split_whitespace().next_back().unwrap()).await;
+                too_low.extend((first <= last).then_some((name, first, last)));
+            }
+            assert_eq!(too_low, []);
+        }
     }
-    assert_eq!(too_low, []);
 }
