@@ -88,29 +88,11 @@ fn replacements(cluster: &Cluster) -> Vec<(&'static str, String)> {
 }
 
 #[test]
-fn the_manual_lists_every_metric() {
-    let page = fs::read_to_string(Scenario::checkout().join("docs/reference/metrics.md"));
-    let page = page.expect("the document is there");
-    let sources = tidy::read(&Scenario::checkout(), "src", &[".rs"]);
-    let blocks =
-        sources.iter().flat_map(|source| source.text.split("\ndeclare_metrics! {").skip(1));
-    let lines = blocks.flat_map(|block| block.lines().take_while(|line| *line != "}"));
-    let names = lines.filter_map(|line| {
-        // The exporter adds the unit that the name of a counter ends with.
-        let end = match line.split_whitespace().next()? {
-            "counter" => "_total",
-            "gauge" | "histogram" => "",
-            _ => return None,
-        };
-        Some(format!("{}{end}", line.split('"').nth(1)?))
-    });
-    let metrics: Vec<_> = names.collect();
-    assert!(metrics.len() > 70, "metrics are declared in another way: {metrics:?}");
-    let distinct: std::collections::BTreeSet<_> = metrics.iter().collect();
-    assert_eq!(distinct.len(), metrics.len(), "a metric is declared twice: {metrics:?}");
-    let missing: Vec<_> =
-        metrics.iter().filter(|name| !page.contains(&format!("`{name}`"))).collect();
-    assert!(missing.is_empty(), "not in docs/reference/metrics.md: {missing:?}");
+fn the_tables_of_routes_metrics_and_errors_are_up_to_date() {
+    let script = Scenario::checkout().join("deploy/package/tables.py");
+    let mut check = std::process::Command::new(script);
+    let output = check.arg("--check").arg(process::binary()).output().expect("Python is there");
+    assert!(output.status.success(), "\n{}", String::from_utf8_lossy(&output.stderr));
 }
 
 #[test]
