@@ -1,7 +1,7 @@
 //! `jepsen`: fault campaigns against clusters of the built binary.
 
 use std::num::NonZero;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -22,6 +22,7 @@ use cluster_tests::{nemesis, workload};
 ///   jepsen run --faults kill-leader,power-all --workloads bank,append
 ///   jepsen run --faults power-all --knobs bench      nodes as the benchmark starts them
 ///   jepsen run --progress --load idle --rtt 300      does a majority keep serving?
+///   jepsen preset nightly --seed 7                   the campaigns of a tier (`jepsen list`)
 ///   jepsen mutants                                   are planted bugs found?
 ///   jepsen faults --only disk-full,grow              does each fault come, go and lose nothing?
 ///   jepsen check REPORTS/003-seed-9                  judge a recorded history again
@@ -36,6 +37,18 @@ struct Cli {
 enum Command {
     /// Runs a campaign.
     Run(RunArgs),
+    /// Runs named campaigns, four at a time.
+    Preset {
+        /// Presets, or groups of them (`jepsen list`).
+        #[arg(required = true)]
+        names: Vec<String>,
+        /// Seed of all random choices. The groups `ci` and `shipped` always use the default.
+        #[arg(long, default_value_t = campaign::FIXED_SEED)]
+        seed: u64,
+        /// Directory for reports, in which each preset has its own.
+        #[arg(long, default_value = ".kvdb/jepsen")]
+        reports: PathBuf,
+    },
     /// Hunts the planted bugs; `KVDB_BIN` names a binary built with the feature `mutants`.
     Mutants {
         /// The mutants to hunt; all if none is named.
@@ -61,7 +74,7 @@ enum Command {
         /// The directory of the history's report.
         dir: PathBuf,
     },
-    /// Lists workloads and kinds of faults.
+    /// Lists workloads, kinds of faults and presets.
     List,
 }
 
@@ -152,6 +165,7 @@ fn main() -> ExitCode {
     match cli.command {
         Command::List => list(),
         Command::Check { dir } => check(&dir),
+        Command::Preset { names, seed, reports } => presets(&names, seed, &reports),
         Command::Run(args) => match args.settings() {
             Ok(settings) => {
                 in_the_lab(async |isolation: &Isolation| run(&settings, isolation).await)
@@ -201,10 +215,32 @@ fn list() -> ExitCode {
             campaign::print_line(&format!("  {:24} {}", kind.name, kind.about));
         }
     }
+    let mut group = "";
+    for preset in campaign::presets(campaign::FIXED_SEED) {
+        if std::mem::replace(&mut group, preset.group) != preset.group {
+            campaign::print_line(&format!("presets of the group `{group}`:"));
+        }
+        campaign::print_line(&format!("  {:24} {}", preset.name, preset.arguments));
+    }
     ExitCode::SUCCESS
 }
 
-fn check(dir: &std::path::Path) -> ExitCode {
+fn presets(names: &[String], seed: u64, reports: &Path) -> ExitCode {
+    let presets = match campaign::named_presets(names, seed) {
+        Ok(presets) => presets,
+        Err(mistake) => return wrong(&mistake),
+    };
+    let repeat = |names: String| format!("make jepsen ARGS='preset {names} --seed {seed}'");
+    campaign::print_line(&format!("to repeat this run: {}", repeat(names.join(" "))));
+    let failed = campaign::run_presets(&presets, reports);
+    if !failed.is_empty() {
+        campaign::print_line(&format!("to repeat the failures: {}", repeat(failed.join(" "))));
+    }
+    campaign::print_line(&format!("presets {}, failed {}", presets.len(), failed.len()));
+    passed(failed.is_empty())
+}
+
+fn check(dir: &Path) -> ExitCode {
     match campaign::judge_recorded(dir) {
         Ok(summary) => {
             campaign::print_line(&summary.headline());

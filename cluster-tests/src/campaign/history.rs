@@ -123,19 +123,19 @@ fn new_run(plan: &Plan, isolation: &Isolation) -> Run {
 fn replay(plan: &Plan) -> String {
     let names: Vec<&str> = plan.kinds.iter().map(|kind| kind.name).collect();
     let all = nemesis::named(&[]).is_ok_and(|all| all.len() == names.len());
-    let mut faults = if all { String::new() } else { format!(" FAULTS={}", names.join(",")) };
-    faults += if process::has_failpoints() { " FAILPOINTS=1" } else { "" };
+    let faults = if all { String::new() } else { format!(" --faults {}", names.join(",")) };
+    let failpoints = if process::has_failpoints() { " FAILPOINTS=1" } else { "" };
     let knobs = match plan.knobs {
-        Knobs::Tiny => String::new(),
-        Knobs::Bench => " KNOBS=bench".to_owned(),
-        Knobs::Moves => " KNOBS=moves".to_owned(),
-        Knobs::Mixed => " KNOBS=mixed".to_owned(),
+        Knobs::Tiny => "",
+        Knobs::Bench => " --knobs bench",
+        Knobs::Moves => " --knobs moves",
+        Knobs::Mixed => " --knobs mixed",
     };
     let progress = plan.progress.map_or(String::new(), |Conditions { load, round_trip_ms }| {
-        format!(" PROGRESS=1 LOAD={load} RTT={round_trip_ms}")
+        format!(" --progress --load {load} --rtt {round_trip_ms}")
     });
     format!(
-        "make jepsen SEED={} HISTORIES=1 NODES={} SECONDS={} WORKLOADS={}{faults}{knobs}{progress}",
+        "make jepsen{failpoints} ARGS='run --seed {} --histories 1 --nodes {} --seconds {} --workloads {}{faults}{knobs}{progress}'",
         plan.seed,
         plan.nodes,
         plan.time.as_secs(),

@@ -18,6 +18,7 @@ mod moves;
 mod mutants;
 mod observer;
 mod plan;
+mod presets;
 mod progress;
 mod schedule;
 mod trial;
@@ -35,6 +36,7 @@ pub use jobs::JOBS;
 pub use live::LIVE;
 pub use mutants::{MutantResult, hunt, is_known, mutant_names};
 pub use plan::Plan;
+pub use presets::{FIXED_SEED, Preset, named_presets, presets, run_presets};
 pub use progress::{Conditions, Load, Progress};
 pub use trial::{Trial, TrialResult, try_faults};
 pub use triggers::TRIGGERS;
@@ -88,7 +90,7 @@ impl Knobs {
         if self != Knobs::Mixed {
             return Ok(Vec::new());
         }
-        let missing = "there is no released binary (make setup-released)";
+        let missing = "there is no released binary (.ci/build.sh previous)";
         Ok(vec![crate::tools::released_binary().ok_or(missing)?, process::binary()])
     }
 }

@@ -251,7 +251,6 @@ mod tests {
             "src/engine/eval/tests/queue_failures.rs",
             "src/engine/eval/tests/queue_guarantees.rs",
             "src/replica/raft/simulation/mod.rs",
-            ".ci/make/faults.mk",
             "src/core/kv/transaction/derived/rank_cache.rs",
         ]
         .map(|path| std::fs::read_to_string(checkout.join(path)).unwrap())
