@@ -1,4 +1,4 @@
-"""Checks that the unit tests and the simulation's fixed seeds catch each mutant. `make mutation` runs this."""
+"""Checks that the unit tests and the simulation's fixed seeds catch each mutant. `.ci/run mutation` runs this."""
 
 import argparse
 import json

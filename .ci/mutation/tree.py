@@ -12,11 +12,12 @@ from typing import Any
 
 from mutants import SWITCH, Mutant, read, weave
 
-CRATES = ("rows", "core", "engine", "replica", "node", "http")
-# These are the arguments of `make unit`, so that the dependencies are not compiled again.
+CRATES = ("rows", "core", "engine", "replica", "node", "server")
+# The copy has its own target directory: cargo would take its crates for those of the checkout.
 BUILD = [
-    *["cargo", "build", "--locked", "--keep-going", "--tests", "--message-format=json", "--profile=test-release"],
-    *["--config=.cargo/unoptimized.toml", "--package=bench", "--features=kvdb-core/testing"],
+    *["cargo", "build", "--locked", "--keep-going", "--tests", "--message-format=json", "--profile=test"],
+    *["--target-dir=target", '--config=build.rustflags=["--cap-lints=allow"]', "--package=bench"],
+    "--features=kvdb-core/testing",
     *[f"--package=kvdb-{crate}" for crate in CRATES],
 ]
 
@@ -50,8 +51,6 @@ class Tree:
         libraries = {f"src/{crate}/lib.rs" for crate in CRATES}
         for file in filter(os.path.isfile, [*files, ".cargo/config.toml"]):
             content = changed[file].encode() if file in changed else read(file)
-            if file == ".cargo/rustc.sh":
-                content = content.replace(b'exec "$@"', b'exec "$@" --cap-lints allow')
             self.write(file, content + SWITCH.encode() * (file in libraries))
 
     def build(self) -> list[dict[str, Any]]:

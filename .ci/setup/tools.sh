@@ -9,7 +9,7 @@
 #        .ci/setup/tools.sh packages DIRECTORY   the requirements.txt and package.json of a directory, under its name
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-tools=${KVDB_TOOLS:?run this by make}
+tools=${KVDB_TOOLS:?use setup.sh}
 
 say() { printf 'setup: %s\n' "$*" >&2; }
 

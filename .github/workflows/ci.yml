@@ -5,7 +5,7 @@ on:
   pull_request:
   workflow_call:
     inputs:
-      target:
+      tier:
         type: string
         required: true
 permissions:
@@ -29,8 +29,12 @@ jobs:
           node-version: 26
       - uses: actions/cache@v6
         with:
-          path: ~/.cache/kvdb
+          path: |
+            ~/.cache/kvdb
+            target
           key: kvdb-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.ci/setup/*') }}
-      - run: make setup-runner "$TARGET"
+      # The image has a minimal Rust, and the checkout belongs to another user.
+      - run: rustup component add clippy rustfmt && git config --global --add safe.directory "$PWD"
+      - run: .ci/run "$TIER"
         env:
-          TARGET: ${{ inputs.target || 'check' }}
+          TIER: ${{ inputs.tier || 'ci' }}

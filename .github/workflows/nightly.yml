@@ -9,7 +9,7 @@ jobs:
   check-full:
     uses: ./.github/workflows/ci.yml
     with:
-      target: check-full
+      tier: nightly
   advisories:
     # Through ci.yml, this short job could save an almost empty cache under the key that the builds use.
     runs-on: ubuntu-24.04
@@ -17,10 +17,10 @@ jobs:
     steps:
       - uses: actions/checkout@v7
       - uses: mamba-org/setup-micromamba@v3
-      - run: make advisories
+      - run: .ci/run advisories
   macos:
     runs-on: macos-15
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v7
-      - run: make smoke
+      - run: .ci/run smoke

@@ -24,7 +24,9 @@ jobs:
       - uses: actions/setup-node@v7
         with:
           node-version: 26
-      - run: make setup-runner package PACKAGES="$PWD/dist"
+      # The checkout belongs to another user.
+      - run: git config --global --add safe.directory "$PWD"
+      - run: make package PACKAGES="$PWD/dist"
       # The other job supplies the clients' packages and SHA256SUMS, which this one must not overwrite.
       - if: runner.arch == 'ARM64'
         working-directory: dist

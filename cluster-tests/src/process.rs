@@ -29,7 +29,8 @@ pub fn binary() -> PathBuf {
         return path;
     }
     let test = std::env::current_exe().expect("a process knows its executable");
-    let path = test.ancestors().skip(1).take(2).map(|dir| dir.join("kvdb")).find(|p| p.is_file());
+    // Cargo keeps a test in `PROFILE/build/PACKAGE/HASH/out`.
+    let path = test.ancestors().skip(1).take(5).map(|dir| dir.join("kvdb")).find(|p| p.is_file());
     path.unwrap_or_else(|| {
         panic!("no `kvdb` beside {}: run `make build` first, or set KVDB_BIN", test.display())
     })
@@ -140,7 +141,7 @@ impl Process {
         let child = command_under(&words, binary)
             .args(&self.args)
             .env("RUST_BACKTRACE", "1")
-            // `make mutants` plants a bug in the nodes of a test this way.
+            // The operations campaign plants a bug in its nodes this way.
             .envs(std::env::vars().filter(|(name, _)| name == "KVDB_MUTANT"))
             .envs(tools::tolerant_options().iter().copied())
             .envs(self.env.clone())

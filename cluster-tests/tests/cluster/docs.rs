@@ -123,8 +123,10 @@ fn the_lua_reference_has_a_heading_for_every_function() {
 
 #[test]
 fn the_page_of_options_is_up_to_date() {
-    let generated =
-        std::process::Command::new(Scenario::checkout().join(".ci/options.sh")).output().unwrap();
+    let generated = std::process::Command::new(Scenario::checkout().join(".ci/reference.sh"))
+        .arg("page")
+        .output()
+        .unwrap();
     let page = fs::read_to_string(Scenario::checkout().join("docs/reference/options.md")).unwrap();
     assert!(page.as_bytes() == generated.stdout, "run `make reference`");
     let template = fs::read_to_string(Scenario::checkout().join("deploy/kvdb.toml")).unwrap();

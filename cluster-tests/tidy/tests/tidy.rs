@@ -61,7 +61,7 @@ const TEXTS: &[&str] = &[
     "cluster-tests",
     "deploy",
     "docs",
-    ".cargo/rustc.sh",
+    ".cargo/mutants.toml",
     ".github",
     ".ci",
     ".config",
@@ -478,14 +478,25 @@ fn the_contents_list_every_page() {
 
 #[test]
 fn the_setup_names_its_packages_before_it_uses_sudo() {
-    // The functions simulate an ordinary user on Debian, whom sudo rejects.
-    let script = "id() { echo 1000; }; apt-get() { false; }; sudo() { echo SUDO; false; }
-        export -f id apt-get sudo; CXX=missing .ci/setup/setup.sh 2>&1";
+    // The functions simulate an ordinary user on Debian, whose sudo needs no password. Without a terminal, nobody can agree.
+    let script = "id() { echo 1000; }; apt-get() { false; }; sudo() { echo SUDO >&2; }
+        export -f id apt-get sudo; CXX=missing .ci/setup/setup.sh 2>&1 </dev/null";
     let output =
         Command::new("bash").args(["-c", script]).current_dir(checkout()).output().unwrap();
     let printed = String::from_utf8(output.stdout).unwrap();
-    let (before, _) = printed.split_once("SUDO").unwrap_or_default();
-    assert!(before.contains("sudo apt-get install g++"), "{printed}");
+    assert!(printed.contains("sudo apt-get install g++"), "{printed}");
+    assert!(!printed.contains("SUDO") && !output.status.success(), "{printed}");
+}
+
+#[test]
+fn the_makefile_has_at_most_25_targets() {
+    let text = std::fs::read_to_string(checkout().join("Makefile")).unwrap().replace("\\\n", "");
+    assert!(!text.lines().any(|line| line.trim_start_matches('-').starts_with("include ")));
+    let lines = text.lines().filter(|line| !line.starts_with(['\t', '#', '.']));
+    let rules = lines.filter_map(|line| line.split_once(':'));
+    let rules = rules.filter(|(names, rest)| !names.contains('=') && !rest.starts_with('='));
+    let targets: BTreeSet<_> = rules.flat_map(|(names, _)| names.split_whitespace()).collect();
+    assert!(targets.contains("cluster") && targets.len() <= 25, "{targets:?}");
 }
 
 #[test]
@@ -514,8 +525,10 @@ fn names_path(line: &str, path: &str) -> bool {
 /// A setting that is dropped on the way lets a target pass without doing what it reports.
 #[test]
 fn the_settings_of_the_targets_reach_the_tests() {
-    let script = r"names=$(grep -ohE '\bKVDB_[A-Z_]+=' Makefile .ci/make/*.mk .ci/fuzz.sh | sort -u)
-        echo $names; env $names KVDB_URL= .ci/isolated.sh env | grep -x 'KVDB_[A-Z_]*=' | sort | xargs";
+    // `.ci/run` also sets three variables of a user, which must be dropped.
+    let script = r"names=$(grep -ohE '\bKVDB_[A-Z_]+=' Makefile .ci/run .ci/env.sh .ci/fuzz.sh | sort -u)
+        echo $names | tr ' ' '\n' | grep -vxE 'KVDB_(URL|KEY|ADMIN_KEY)=' | xargs
+        env -i HOME=/none $names .ci/isolated.sh env | grep -o '^KVDB_[A-Z_]*=' | sort | xargs";
     let mut shell = Command::new("sh");
     let output = shell.args(["-c", script]).current_dir(checkout()).output().unwrap();
     let output = String::from_utf8(output.stdout).unwrap();

@@ -1,1 +1,0 @@
-../.ci/setup/setup.sh
