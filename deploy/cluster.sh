@@ -3,7 +3,7 @@
 #
 # usage: deploy/cluster.sh up            start, upload the examples, and stay until Ctrl-C
 #        deploy/cluster.sh smoke         test the same on other ports, and kill the leader
-#        deploy/cluster.sh load          put new nodes under each kind of load for some seconds: for .ci/setup/profile.sh
+#        deploy/cluster.sh load          put new nodes under each kind of load for some seconds: for .ci/build.sh
 #        deploy/cluster.sh status        show the state of each node, and the leader
 #        deploy/cluster.sh kill-leader   kill the leader with SIGKILL, and restart it afterwards
 #        deploy/cluster.sh stop          stop a cluster that is still running

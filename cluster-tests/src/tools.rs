@@ -53,7 +53,7 @@ pub fn skip(reason: &str) {
 pub fn has(program: &str) -> bool {
     let found = Command::new(program).arg("--version").output().is_ok();
     if !found {
-        skip(&format!("{program} is not installed (make setup-clients)"));
+        skip(&format!("{program} is not installed (make setup ARGS=clients)"));
     }
     found
 }
@@ -63,12 +63,12 @@ pub fn tool(path: &str) -> Option<PathBuf> {
     let found = env::var_os("KVDB_TOOLS").map(|dir| PathBuf::from(dir).join(path));
     let found = found.filter(|tool| tool.exists());
     if found.is_none() {
-        skip(&format!("{path} is not installed (make setup-clients)"));
+        skip(&format!("{path} is not installed (make setup ARGS=clients)"));
     }
     found
 }
 
-/// The binary of the released version: `KVDB_RELEASED`, if `make setup-released` has built it.
+/// The binary of the released version: `KVDB_RELEASED`, if `.ci/build.sh previous` has built it.
 pub fn released_binary() -> Option<PathBuf> {
     let path = PathBuf::from(env::var_os("KVDB_RELEASED")?);
     path.is_file().then_some(path)
@@ -78,7 +78,7 @@ pub fn released_binary() -> Option<PathBuf> {
 pub fn release() -> Option<PathBuf> {
     let found = released_binary();
     if found.is_none() {
-        skip("the latest release is not built (make setup-released)");
+        skip("the latest release is not built (.ci/build.sh previous)");
     }
     found
 }

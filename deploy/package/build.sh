@@ -19,7 +19,7 @@ binary=$(realpath -e "${1:-}" 2>/dev/null) || { sed -n '2,/^$/s/^# \{0,1\}//p' "
 shift
 [ $# -gt 0 ] || set -- deb tarball image
 for tool in dh dpkg-buildpackage buildah; do
-    command -v "$tool" >/dev/null || die "$tool is missing: run \`make setup-package\`"
+    command -v "$tool" >/dev/null || die "$tool is missing: run \`make setup ARGS=package\`"
 done
 
 [[ $(ldd "$binary") != *librocksdb* ]] || die "$binary needs a shared RocksDB, which servers lack: use \`make package\`"

@@ -1,4 +1,4 @@
-"""Measures KVdb's bulk commands, in turns with another binary and PostgreSQL. `make bench-bulk` runs this."""
+"""Measures KVdb's bulk commands, in turns with another binary and PostgreSQL. `make bench ARGS=bulk` runs this."""
 
 import argparse
 import os

@@ -1,4 +1,4 @@
-"""Measures the CPU time of KVdb's clients and their peers, in turns. `make bench-clients` runs this."""
+"""Measures the CPU time of KVdb's clients and their peers, in turns. `make bench ARGS=clients` runs this."""
 
 import argparse
 import os
@@ -89,7 +89,7 @@ def start_drivers(stack: ExitStack, folder: Path, options: argparse.Namespace) -
         modules = Path(tempfile.mkdtemp(dir=folder))
         sources = released if client == RELEASE else options.clients.resolve()
         (modules / "kvdb").symlink_to(sources / "js")
-        # `make setup-bench-clients` installs the packages of Python and of Node into one directory.
+        # `make setup ARGS=bench-clients` installs the packages of Python and of Node into one directory.
         paths = {"PYTHONPATH": str(sources / "python/src"), "NODE_PATH": f"{modules}:{sys.prefix}/node_modules"}
         pipe = subprocess.PIPE
         process = subprocess.Popen(

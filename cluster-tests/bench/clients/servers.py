@@ -111,11 +111,11 @@ class Postgres:
 
 
 def program(name: str) -> str:
-    return shutil.which(name) or sys.exit(f"{name} is not in the PATH: use `make bench-clients`, with micromamba")
+    return shutil.which(name) or sys.exit(f"{name} is not in the PATH: use `make bench ARGS=clients`, with micromamba")
 
 
 def postgres_program(name: str) -> str:
-    # `make setup-bench-clients` links `initdb` under this name.
+    # `make setup ARGS=bench-clients` links `initdb` under this name.
     return str(Path(program("postgresql")).resolve().with_name(name))
 
 

@@ -208,7 +208,7 @@ fn measure_all(
     if is_complete {
         std::fs::remove_file(&checkpoint).map_err(|e| format!("{}: {e}", checkpoint.display()))?;
     } else {
-        print_progress("to keep the measured rows, repeat the command with --resume (RESUME=1)");
+        print_progress("to keep the measured rows, repeat the command with --resume");
     }
     Ok(is_complete && !results.rows.iter().any(RowResult::fails))
 }
@@ -302,7 +302,7 @@ fn versions() -> Vec<(String, String)> {
     described.collect()
 }
 
-/// Returns how a binary was built, which make notes in `BINARY.build`. An older note is about another build.
+/// Returns how a binary was built, which `.ci/build.sh` notes in `BINARY.build`. An older note is about another build.
 fn build_note(binary: &Path) -> Option<String> {
     let note = PathBuf::from(format!("{}.build", binary.display()));
     let modified = |path: &Path| path.metadata().and_then(|file| file.modified()).ok();

@@ -123,7 +123,7 @@ impl Testbed {
             // Both begin with an empty disk.
             self.clear();
             let binary =
-                released_binary().ok_or("`.ci/setup/released.sh bench` has built no binary")?;
+                released_binary().ok_or("`.ci/build.sh previous release` has built no binary")?;
             let mut released = self.start_kvdb("released", &Launch::of(3).binary(&binary))?;
             released.insert(&Dataset::values(VALUES, 0..KEYS))?;
             released.insert(&Dataset::accounts(BANK, KEYS))?;

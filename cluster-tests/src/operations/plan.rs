@@ -115,7 +115,7 @@ pub const MUTANTS: [(&str, Step, Invariant); 6] = [
 mod tests {
     use super::*;
 
-    /// `make nightly-campaigns` runs seven seeds.
+    /// `.ci/run operations-nightly` runs seven seeds.
     #[test]
     fn seven_consecutive_seeds_take_every_kind_of_step() {
         for first in [1, 2, 1000] {

@@ -41,7 +41,7 @@ fn change_a_row(data: &Path, totals: bool) {
     let tool = Path::new(env!("CARGO_BIN_EXE_terminal")).with_file_name("examples/corrupt-row");
     let mut command = Command::new(tool);
     command.arg(data).args([BUCKET, "apples", "pears"]).args(totals.then_some("--totals"));
-    assert!(command.status().expect("`make build` builds the tool").success());
+    assert!(command.status().expect("`make test` builds the tool").success());
 }
 
 /// Clients that are at work while the damage of a node is found.

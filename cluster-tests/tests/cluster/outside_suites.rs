@@ -2,7 +2,7 @@
 //! to the OpenAPI document, promtool judges the metrics, a foreign client of server-sent events reconnects, and
 //! the JavaScript client of the hosted service works.
 //!
-//! `make setup-clients` installs them. A test whose tool is missing is skipped.
+//! `make setup ARGS=clients` installs them. A test whose tool is missing is skipped.
 
 use std::fs;
 use std::path::PathBuf;

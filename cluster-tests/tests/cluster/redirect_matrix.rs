@@ -343,7 +343,7 @@ mod ci {
                 Err(why) => missing.push(format!("browser: {why}")),
             }
             if !missing.is_empty() {
-                skip(&format!("{} (make setup-clients)", missing.join("; ")));
+                skip(&format!("{} (make setup ARGS=clients)", missing.join("; ")));
             }
         }
     }

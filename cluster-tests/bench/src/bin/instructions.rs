@@ -84,7 +84,7 @@ fn read_baseline() -> io::Result<Table> {
     let path = instructions::baseline_path();
     let text = std::fs::read_to_string(&path).map_err(|error| {
         io::Error::other(format!(
-            "{}: {error}; `make bench-check UPDATE=1` makes it",
+            "{}: {error}; `make bench-check ARGS=baseline` makes it",
             path.display()
         ))
     })?;
@@ -112,7 +112,7 @@ fn check(words: &[String]) -> io::Result<ExitCode> {
     let is = |verdict| differences.iter().any(|difference| difference.verdict() == verdict);
     if is(Verdict::Fell) {
         println!(
-            "a microbenchmark fell: `make bench-check UPDATE=1`, so that the next rise is seen"
+            "a microbenchmark fell: `make bench-check ARGS=baseline`, so that the next rise is seen"
         );
     }
     if differences.is_empty() {
@@ -123,7 +123,7 @@ fn check(words: &[String]) -> io::Result<ExitCode> {
     }
     if !instructions::passes(&differences) {
         println!(
-            "bench-check: FAILED. Is it worth it? Then `make bench-check UPDATE=1`, and say why in the commit"
+            "bench-check: FAILED. Is it worth it? Then `make bench-check ARGS=baseline`, and say why in the commit"
         );
         return Ok(ExitCode::from(1));
     }

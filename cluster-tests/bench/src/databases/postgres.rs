@@ -231,7 +231,7 @@ fn mean_rate(progress: &str, warmup: usize, counted: usize) -> Option<f64> {
     Some(rates.get(warmup..warmup + counted)?.iter().sum::<f64>() / counted as f64)
 }
 
-/// Returns the directory of the programs. `make setup-bench` links the newest `initdb` as `postgresql`. Debian keeps its own out of
+/// Returns the directory of the programs. `make setup ARGS=bench` links the newest `initdb` as `postgresql`. Debian keeps its own out of
 /// the `PATH`.
 pub fn programs() -> Result<PathBuf, String> {
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();

@@ -57,7 +57,7 @@ fn run(benchmark: &Microbenchmark, file: &Path) -> io::Result<()> {
     command.envs(kept.into_iter().filter_map(|(name, value)| Some((name, value?))));
     let output = command.output().map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => {
-            io::Error::other("valgrind is not installed: make setup-valgrind")
+            io::Error::other("valgrind is not installed: make setup ARGS=valgrind")
         }
         _ => error,
     })?;

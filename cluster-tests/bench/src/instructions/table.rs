@@ -48,7 +48,7 @@ impl fmt::Display for Table {
         writeln!(f, "# Instructions of one call in each microbenchmark; README.md says more.")?;
         writeln!(
             f,
-            "# `make bench-check UPDATE=1` writes this, `make bench-check` compares to it."
+            "# `make bench-check ARGS=baseline` writes this, `make bench-check` compares to it."
         )?;
         writeln!(f, "{MADE_BY}{}", self.made_by)?;
         self.rows.iter().try_for_each(|(name, figure)| writeln!(f, "{name:<24}{figure:>12}"))

@@ -40,7 +40,7 @@ pub(super) const fn row(name: &'static str, what: &'static str, measure: Measure
 }
 
 pub(super) fn binary() -> Result<PathBuf, String> {
-    Ok(released_binary().ok_or("`.ci/setup/released.sh bench` has built no binary")?)
+    Ok(released_binary().ok_or("`.ci/build.sh previous release` has built no binary")?)
 }
 
 /// Returns the number of rounds, and the plan of each. Versions differ by a few percent and loads by twenty, however long they are:

@@ -1,7 +1,7 @@
 //! The dashboard and the alerts in `deploy/monitoring`, held against what nodes export: a real Prometheus reads a
 //! cluster under load and evaluates each query.
 //!
-//! `make setup-clients` installs Prometheus. Without it, the tests that need it are skipped.
+//! `make setup ARGS=clients` installs Prometheus. Without it, the tests that need it are skipped.
 
 mod prometheus;
 mod queries;

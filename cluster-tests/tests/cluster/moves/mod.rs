@@ -1,4 +1,4 @@
-//! Moves of a bucket between two clusters, and restores in place. `KNOBS=moves` runs the fault campaign during moves.
+//! Moves of a bucket between two clusters, and restores in place. `jepsen run --knobs moves` runs the fault campaign during moves.
 
 mod contents;
 mod copies;

@@ -109,7 +109,7 @@ def start_runner(name, installation, page):
 
 
 def rust_driver():
-    """`make build` builds it."""
+    """`make test` builds it."""
     return kvdb().parent / "examples/client-driver"
 
 

@@ -1,4 +1,4 @@
-"""The Rust crate passes the table's cases for what it offers. `make build` builds its driver.
+"""The Rust crate passes the table's cases for what it offers. `make test` builds its driver.
 
 The other cases need batches, indexes, tokens, raw requests, or options that the crate lacks, such as a caller's
 idempotency key.

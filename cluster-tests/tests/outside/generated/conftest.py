@@ -16,7 +16,7 @@ def installed():
 
     def find(name):
         path = Path(os.environ["KVDB_TOOLS"]) / name
-        assert path.exists(), f"{name} is missing: run make setup-clients setup-generated"
+        assert path.exists(), f"{name} is missing: run make setup ARGS='clients generated'"
         return path
 
     return find

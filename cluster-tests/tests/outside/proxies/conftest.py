@@ -11,7 +11,7 @@ from servers import HOST, PROXIES, Certificates, Cluster, start_proxies  # noqa:
 
 BEHIND_PROXY = ("--script-routing", "forward", "--trusted-proxies", HOST, "--create-buckets", "admin")
 BEHIND_PROXY += ("--admin-key", "admin")
-# It measures rates, so `make test-overload` runs it alone.
+# It measures rates, so `.ci/run overload` runs it alone.
 collect_ignore = ["test_overload.py"]
 
 

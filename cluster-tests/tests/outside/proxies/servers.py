@@ -33,7 +33,7 @@ def code_blocks(markdown, language):
 def tool(name):
     # Servers are in /usr/sbin, which is not in an ordinary user's PATH.
     path = shutil.which(name, path=f"{os.environ['PATH']}:/usr/sbin")
-    assert path, f"{name} is missing: run make setup-clients"
+    assert path, f"{name} is missing: run make setup ARGS=clients"
     return path
 
 

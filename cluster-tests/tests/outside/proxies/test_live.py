@@ -1,9 +1,9 @@
 """Live queries in Chromium: the board with many notes on three nodes, behind each proxy.
 
-With `-s`, the tests print their times. For a million notes, run this after `make binary setup-clients`:
+With `-s`, the tests print their times. For a million notes, run this after `make build` and `make setup ARGS=clients`:
 
-    export $(.ci/setup/setup.sh --env)
-    export KVDB_TEST_FULL=1 KVDB_BIN=$CARGO_TARGET_DIR/test-release/kvdb
+    . .ci/env.sh
+    export KVDB_TEST_FULL=1
     "$KVDB_TOOLS/outside/bin/pytest" -s cluster-tests/tests/outside/proxies/test_live.py
 """
 

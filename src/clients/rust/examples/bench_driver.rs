@@ -1,4 +1,4 @@
-//! The Rust driver of `make bench-clients`: `bench_driver URL VALUE`.
+//! The Rust driver of `make bench ARGS=clients`: `bench_driver URL VALUE`.
 //!
 //! `Driver` in `cluster-tests/bench/clients/__main__.py` describes its input.
 

@@ -13,7 +13,7 @@
 //! ```
 //!
 //! A request takes `as=KEY` (default `s`), `key=IDEMPOTENCY-KEY`, and `apply=no` to leave its command in the overlay.
-//! `make golden` rewrites the expected output: read the difference.
+//! `UPDATE_GOLDENFILES=1 make test` rewrites the expected output: read the difference.
 
 mod call_cache;
 mod coordination;
