@@ -4,7 +4,7 @@
 //! that a process has. Without the feature, all conditions here are `false` at compile time. Release builds
 //! refuse the feature.
 //!
-//! A mutant is one condition next to the invariant that it breaks; those of `kv::apply` are in
+//! A mutant belongs here only if it proves a checker of a campaign, or a simulation. It is one condition next to the invariant that it breaks; those of `kv::apply` are in
 //! `kv/mutant_store.rs`. It does what a plausible mistake would do. Answers stay well formed and the node's
 //! own checks pass, so a test finds the bug only by comparing answers with each other, or replicas with each
 //! other.
@@ -61,8 +61,6 @@ mutants! {
     /// Log entries are reported as synced when they are only written; a vote or a purge syncs them now and
     /// then. Found by set or append, power cut of all, durability.
     AckBeforeFsync = "ack-before-fsync",
-    /// Any named token may call a script that lists others. Found by the cluster test `script_tokens`.
-    AnyTokenCalls = "any-token-calls",
     /// A vote is sent before it is synced. This and the next two are found by the simulation of the replica.
     VoteUnsynced = "vote-unsynced",
     /// After a split vote, the candidates wait for the election timeout.
@@ -77,8 +75,6 @@ mutants! {
     NoRollback = "no-rollback",
     /// A trigger does not see the expiry of a key that is overwritten before its sweep. Found by triggers, no fault, triggers.
     TriggerMissesExpiry = "trigger-misses-expiry",
-    /// A turn keeps a script, a permission or an index that has changed or expired. Found by a unit test of `eval`.
-    SetupOutlivesChange = "setup-outlives-change",
     /// The applied index is written before the entries, in its own batch: a crash or a snapshot in between
     /// skips entries. (Written after them it would be harmless: a command applied again is a conflict.) Found
     /// by any workload, kill or lagging node with small snapshot distances, replicas.
@@ -158,10 +154,6 @@ mutants! {
     RestoreLeftoversKept = "restore-leftovers-kept",
     /// A push commits one script ahead of the others. Found by app, no fault, app or certificate.
     PushInTwoEntries = "push-in-two-entries",
-    /// A job that has run is not removed. This and the next are found by a golden script.
-    JobRemovedLater = "job-removed-later",
-    /// A step applies to a job that has changed since the scheduler read it.
-    JobVersionUnchecked = "job-version-unchecked",
     /// Each attempt of a send has another idempotency key.
     NewKeyPerAttempt = "new-key-per-attempt",
     /// A job does not wait for the one before it in its queue.
@@ -196,20 +188,10 @@ mutants! {
     QueueAcceptsOldReceipt = "queue-accepts-old-receipt",
     /// A job that is deferred has used an attempt.
     QueueDeferUsesAttempt = "queue-defer-uses-attempt",
-    /// Every failure of a script uses an attempt, as in 0.6. This and the next two are found by the table of failures.
-    QueueCountsAllFailures = "queue-counts-all-failures",
-    /// A failing job never pauses.
-    QueueNeverPauses = "queue-never-pauses",
-    /// Every interrupted job runs alone.
-    QueueAlwaysAlone = "queue-always-alone",
-    /// A job that a push has replaced still runs, as in 0.8. Found by the test of the queue's guarantees.
+    /// A job that a push has replaced still runs. Found by the checker of the queue's guarantees in `kvdb-engine`.
     QueueKeepsReplaced = "queue-keeps-replaced",
-    /// A failing job keeps its ID. That test must accept this, because it is only another rule.
-    QueueNeverReplaces = "queue-never-replaces",
     /// A job that has left its queue is still counted.
     QueueCountKeepsJob = "queue-count-keeps-job",
-    /// A rank counts cached entries of a command that was lost.
-    LeavesOutliveCommand = "leaves-outlive-command",
     /// A live query does not depend on a key that was missing when it read it.
     LiveSkipsMissingKey = "live-skips-missing-key",
     /// A live query does not depend on the last row of a scan that it stopped.

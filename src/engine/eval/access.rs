@@ -3,7 +3,6 @@
 use kvdb_core::error::{Error, Missing, Result};
 use kvdb_core::kv::app::Callers;
 use kvdb_core::kv::{App, Credential, Grant, Transaction, authority, grant};
-use kvdb_core::mutant::{self, Mutant};
 
 use crate::script::ScriptCall;
 
@@ -42,9 +41,7 @@ pub(super) fn check(
         _ if is_owner => Ok(Access { grant, is_owner, is_private: true }),
         Callers::Owner => Err(Error::not_found(Missing::Script, call.name.as_str())),
         Callers::Tokens(names) => match authority::token_name(txn, credential)? {
-            Some(name) if names.contains(&name) || mutant::is(Mutant::AnyTokenCalls) => {
-                Ok(on_behalf_of_owner())
-            }
+            Some(name) if names.contains(&name) => Ok(on_behalf_of_owner()),
             _ => Err(Error::Forbidden(format!(
                 "only the named tokens that `tokens` lists in app.toml may call `{}`",
                 call.name

@@ -14,7 +14,6 @@ use crate::kv::keyspace::{Row, Table};
 use crate::kv::record::Record;
 use crate::kv::store::{self, View};
 use crate::kv::transaction::Transaction;
-use crate::mutant::{self, Mutant};
 
 /// Jobs that use no attempts stay in one batch for this many failures, so that a short outage does not split it.
 const FAILURES_TOGETHER: u64 = 5;
@@ -72,9 +71,7 @@ pub fn count_failure(txn: &mut Transaction) -> Result<Option<FailingJob>> {
         let mut jobs = Jobs { txn, name };
         let position = jobs.rest_of("due", key)?;
         let Some(value) = jobs.get("due", position)? else { continue };
-        let counts = |job: &QueuedJob| {
-            notes.counts_all || job.backoff.is_some() || mutant::is(Mutant::QueueCountsAllFailures)
-        };
+        let counts = |job: &QueuedJob| notes.counts_all || job.backoff.is_some();
         match jobs.at(position, &value)? {
             Some(job) if half > 0 && !counts(&job) && job.failures < FAILURES_TOGETHER => {
                 jobs.store(QueuedJob { failures: job.failures + 1, ..job }, true)?;
@@ -115,7 +112,7 @@ fn postpone(jobs: &mut Jobs<'_>, mut job: QueuedJob, now: u64) -> Result<Failing
     failing.count = failing.count.saturating_add(1);
     let Failing { since, is_bad, count, .. } = **failing;
     let pause = match now.saturating_sub(since) {
-        _ if job.times_failed() < job.attempts.max(2) || mutant::is(Mutant::QueueNeverPauses) => 0,
+        _ if job.times_failed() < job.attempts.max(2) => 0,
         age if is_bad => age.saturating_mul(4).clamp(10 * SECOND, 10 * MINUTE),
         // Consumers expect all jobs to be due after a short outage.
         ..MINUTE if !others.is_empty() && count < PROMPT_RETRIES_MAX => 0,

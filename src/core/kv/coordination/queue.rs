@@ -106,9 +106,6 @@ fn free_id(jobs: &mut Jobs<'_>, id: &str, new_payload: &[u8], now: u64) -> Resul
         // It can never run again, although no take has buried it yet.
         return jobs.bury(&job, Cause::Failed(Some(LEASE_ENDED)), now).map(|_| true);
     }
-    if mutant::is(Mutant::QueueNeverReplaces) {
-        return Ok(false);
-    }
     // It may only have met an outage, so its payload is kept unless the new job repeats it.
     if jobs.payload(&job)?.is_none_or(|old| old == new_payload) {
         jobs.remove(&job)?;
@@ -187,9 +184,7 @@ pub(super) fn take(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> R
 /// Returns true if an interrupted job has probably killed its workers, or if another crash would use up the attempts of this job or
 /// of one that was interrupted with it. Those are due by `soon`, whereas a living worker keeps its leases beyond that.
 fn must_run_alone(jobs: &mut Jobs<'_>, job: &QueuedJob, soon: u64) -> Result<bool> {
-    let mut alone = job.lapses >= LAPSES_MAX
-        || job.attempt + 1 == job.attempts
-        || mutant::is(Mutant::QueueAlwaysAlone);
+    let mut alone = job.lapses >= LAPSES_MAX || job.attempt + 1 == job.attempts;
     // Only a script takes several jobs in one call, and it does not need the answer.
     if !alone && takes(jobs).jobs.len() == 1 {
         for (key, record) in jobs.txn.list(&jobs.due_by(soon), NEIGHBOURS_MAX)? {

@@ -58,15 +58,13 @@ pub fn begin(
 }
 
 fn current(txn: &mut Transaction, id: &JobId, version: u64) -> Result<Option<Job>> {
-    Ok(table::read(txn, id)?
-        .filter(|job| job.version == version || mutant::is(Mutant::JobVersionUnchecked)))
+    Ok(table::read(txn, id)?.filter(|job| job.version == version))
 }
 
 /// Removes a job, or moves it to its next occurrence. Its script runs afterwards, and so may schedule the same ID.
 pub fn fire(txn: &mut Transaction, id: &JobId, job: &Job) -> Result<()> {
     match next_occurrence(txn, job) {
         Some(next) => table::update(txn, id, Some(job), Some(next)),
-        None if mutant::is(Mutant::JobRemovedLater) => Ok(()),
         None => table::remove(txn, id, job),
     }
 }

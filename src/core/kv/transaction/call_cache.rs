@@ -13,7 +13,6 @@ use crate::kv::name::ScriptName;
 use crate::kv::permission::Grant;
 use crate::kv::policy::{Credential, Policy};
 use crate::kv::record::Script;
-use crate::mutant::{self, Mutant};
 
 /// The cache keeps this many scripts, and as many credentials. Others are read for each call.
 const ENTRIES_MAX: usize = 32;
@@ -45,7 +44,7 @@ impl CallCache {
         match row.table {
             Table::Key | Table::Expiry | Table::Idempotency | Table::Entry => true,
             Table::Index if *row != Catalog::row() => true,
-            _ => mutant::is(Mutant::SetupOutlivesChange),
+            _ => false,
         }
     }
 
@@ -68,8 +67,7 @@ impl CallCache {
             .grants
             .iter()
             .find(|cached| cached.hash == hash && cached.credential == *credential)?;
-        (now < known.expires_at || mutant::is(Mutant::SetupOutlivesChange))
-            .then(|| known.grant.clone())
+        (now < known.expires_at).then(|| known.grant.clone())
     }
 
     pub(in crate::kv) fn add_grant(

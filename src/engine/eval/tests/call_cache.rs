@@ -1,7 +1,6 @@
 //! The calls of one turn share their policy, permissions, scripts and indexes, and yet see each change at once.
 
 use kvdb_core::kv::{Condition, Permission, TokenRequest, index};
-use kvdb_core::mutant::{Mutant, PLANTED};
 
 use super::*;
 
@@ -92,13 +91,5 @@ fn a_change_counts_from_the_next_call_of_the_same_turn() {
     for (change, expected) in CHANGES {
         let response = response_after(*change);
         assert!(response.contains(expected), "{expected}: {response}");
-    }
-}
-
-#[test]
-fn each_change_exposes_a_cache_that_outlives_it() {
-    PLANTED.set(Some(Mutant::SetupOutlivesChange));
-    for (change, expected) in CHANGES {
-        assert_eq!(response_after(*change), "old", "{expected}");
     }
 }

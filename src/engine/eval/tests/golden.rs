@@ -22,8 +22,6 @@ fn the_scripts_catch_planted_bugs() {
     for (mutant, script) in [
         (Mutant::NoRollback, include_str!("../testscripts/call_rolls_back")),
         (Mutant::NoRollback, include_str!("../testscripts/jobs")),
-        (Mutant::JobRemovedLater, include_str!("../testscripts/jobs")),
-        (Mutant::JobVersionUnchecked, include_str!("../testscripts/jobs")),
         (Mutant::OverlayNotRead, include_str!("../testscripts/call_is_one_command")),
     ] {
         PLANTED.set(Some(mutant));

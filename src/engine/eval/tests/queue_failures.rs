@@ -1,7 +1,6 @@
 //! The table of failures in the reference of work queues: what becomes of each job, and how long the good ones wait.
 
 use kvdb_core::kv::coordination::Action::{Ack, Cancel, Nack, Push, Redrive, Take};
-use kvdb_core::mutant::{Mutant, PLANTED};
 use serde_json::{Value, json};
 
 use super::coordination::{leader, strict_leader};
@@ -140,16 +139,6 @@ fn no_fault_of_any_consumer_loses_a_good_job_or_delays_it_for_long_heavy() {
         }
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
-    for (mutant, consumer, fault, wait_max) in [
-        (Mutant::QueueCountsAllFailures, Script, Outage, 6),
-        (Mutant::QueueNeverPauses, Batch, BadJobs, 3),
-        (Mutant::QueueAlwaysAlone, Worker, Restart, 2),
-    ] {
-        PLANTED.set(Some(mutant));
-        let ([undone, ..], wait) = simulate(leader(), consumer, fault);
-        assert!(undone > 0 || wait > wait_max, "{mutant:?} passes, with {wait} s");
-    }
-    PLANTED.take();
     // If every failure uses an attempt, the same outage makes dead letters.
     let ([undone, _, dead], _) = simulate(strict_leader(), Script, Outage);
     assert!(dead > 0 && undone == dead);

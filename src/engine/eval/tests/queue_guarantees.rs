@@ -284,21 +284,15 @@ fn random_histories_keep_the_guarantees() {
 }
 
 #[test]
-fn the_guarantees_hold_for_the_rules_of_0_7_but_not_for_those_of_0_8_heavy() {
+fn the_checker_finds_planted_bugs_heavy() {
     for (mutant, broken) in [
-        (Mutant::QueueNeverReplaces, None),
-        (Mutant::QueueNeverPauses, None),
-        (Mutant::QueueAlwaysAlone, None),
-        (Mutant::QueueKeepsReplaced, Some("at most one job per ID waits")),
-        (Mutant::QueueAckKeepsJob, Some("no job disappears or appears")),
-        (Mutant::QueueAcceptsOldReceipt, Some("a job is settled only once")),
+        (Mutant::QueueKeepsReplaced, "at most one job per ID waits"),
+        (Mutant::QueueAckKeepsJob, "no job disappears or appears"),
+        (Mutant::QueueAcceptsOldReceipt, "a job is settled only once"),
     ] {
         PLANTED.set(Some(mutant));
         let found = broken_guarantees();
-        let is_expected = match broken {
-            None => found.is_empty(),
-            Some(guarantee) => found.iter().any(|violation| violation.contains(guarantee)),
-        };
+        let is_expected = found.iter().any(|violation| violation.contains(broken));
         assert!(is_expected, "{mutant:?}: {found:?}");
     }
 }

@@ -14,7 +14,6 @@ use crate::error::Result;
 use crate::kv::command::Write;
 use crate::kv::id::CommandId;
 use crate::kv::keyspace::Table;
-use crate::mutant::{self, Mutant};
 
 /// A cache starts again at this size, which is enough for about 50,000 entries.
 const BYTES_MAX: usize = if crate::IN_UNIT_TESTS { 4096 } else { 4 << 20 };
@@ -128,9 +127,7 @@ impl RankCache {
         read: impl FnOnce(&[Bytes]) -> T,
     ) -> Result<T> {
         let known = &mut *self.0.lock();
-        if (known.head != head && !mutant::is(Mutant::LeavesOutliveCommand))
-            || known.bytes > BYTES_MAX
-        {
+        if known.head != head || known.bytes > BYTES_MAX {
             known.reset(head);
         }
         if known.ranges.get(start).is_none_or(|range| *range.end < *end) {
@@ -190,7 +187,5 @@ mod tests {
     fn it_follows_proposed_commands_and_forgets_lost_ones() {
         let (wrong, scans) = play();
         assert!(wrong == 0 && scans < 2000, "{wrong} wrong, {scans} scans");
-        mutant::PLANTED.set(Some(Mutant::LeavesOutliveCommand));
-        assert_ne!(play().0, 0);
     }
 }
