@@ -276,75 +276,6 @@ mod tests {
     }
 
     #[test]
-    fn client_of_a_closed_loop_makes_one_call_at_a_time_timed() {
-        let serials = Rc::new(RefCell::new(Vec::new()));
-        let seen = serials.clone();
-        let report = go(&plan(3, Pace::Closed, 0, 200), async move |serial| {
-            seen.borrow_mut().push(serial);
-            tokio::time::sleep(MS * 5).await;
-            Ok(())
-        });
-        let mut serials = serials.take();
-        assert_eq!(report.done, serials.len() as u64);
-        assert_eq!((report.failed, report.missed), (0, 0));
-        assert_eq!(report.latency.len(), report.done);
-        assert!(report.quantile_ms(0.0) >= 4.9, "{}", report.quantile_ms(0.0));
-        // Three clients, none faster than its calls.
-        assert!((3..=3 * 41).contains(&report.done), "{}", report.done);
-        assert!(report.elapsed >= MS * 150, "{:?}", report.elapsed);
-        serials.sort_unstable();
-        serials.dedup();
-        assert_eq!(report.done, serials.len() as u64);
-        assert_eq!(u64::from(report.timeline.iter().sum::<u32>()), report.done);
-    }
-
-    #[test]
-    fn pause_delays_all_calls_that_are_due_meanwhile_timed() {
-        // One client with 200 calls per second, one of which takes half a second: a hundred others were due.
-        let pace = Pace::Open { per_second: 200.0 };
-        let report = go(&plan(1, pace, 0, 1500), async |serial| {
-            if serial == 20 {
-                tokio::time::sleep(MS * 500).await;
-            }
-            Ok(())
-        });
-        assert_eq!(report.done + report.missed, 300);
-        let late = report.latency.count_between(250_000, 10_000_000);
-        // Calls 20 to 70 waited for more than half of the pause; on a slow machine there are more.
-        assert!(late >= 50, "{late}");
-        assert!(report.longest_gap.0 >= MS * 490, "{:?}", report.longest_gap);
-    }
-
-    #[test]
-    fn calls_of_an_open_loop_are_spread_over_clients_and_time_timed() {
-        let serials = Rc::new(RefCell::new(Vec::new()));
-        let seen = serials.clone();
-        let begun = Instant::now();
-        let pace = Pace::Open { per_second: 100.0 };
-        let report = go(&plan(4, pace, 0, 300), async move |serial| {
-            // No call begins early.
-            assert!(begun.elapsed() >= MS * 10 * u32::try_from(serial).unwrap());
-            seen.borrow_mut().push(serial);
-            Ok(())
-        });
-        assert_eq!(report.done + report.missed, 30);
-        assert_eq!(report.done, serials.borrow().len() as u64);
-        assert!(report.done > 4, "{}", report.done);
-    }
-
-    #[test]
-    fn calls_that_were_due_but_not_made_are_missed_timed() {
-        // The calls of each of two clients take a fifth of the run, so 100 are too many.
-        let pace = Pace::Open { per_second: 200.0 };
-        let report = go(&plan(2, pace, 0, 500), async |_| {
-            tokio::time::sleep(MS * 100).await;
-            Ok(())
-        });
-        assert_eq!(report.done + report.missed, 100);
-        assert!((2..=10).contains(&report.done), "{}", report.done);
-    }
-
-    #[test]
     fn warmup_is_not_counted() {
         let calls = Rc::new(RefCell::new(0));
         let counter = calls.clone();
@@ -408,5 +339,82 @@ mod tests {
         let connect = async |index| if index == 1 { Err("refused".to_owned()) } else { Ok(Never) };
         let result = run(&plan(2, Pace::Closed, 0, 100), connect, |_| ());
         assert_eq!(result.unwrap_err(), "refused");
+    }
+
+    mod ci {
+        use super::*;
+
+        mod alone {
+            use super::*;
+
+            #[test]
+            fn client_of_a_closed_loop_makes_one_call_at_a_time() {
+                let serials = Rc::new(RefCell::new(Vec::new()));
+                let seen = serials.clone();
+                let report = go(&plan(3, Pace::Closed, 0, 200), async move |serial| {
+                    seen.borrow_mut().push(serial);
+                    tokio::time::sleep(MS * 5).await;
+                    Ok(())
+                });
+                let mut serials = serials.take();
+                assert_eq!(report.done, serials.len() as u64);
+                assert_eq!((report.failed, report.missed), (0, 0));
+                assert_eq!(report.latency.len(), report.done);
+                assert!(report.quantile_ms(0.0) >= 4.9, "{}", report.quantile_ms(0.0));
+                // Three clients, none faster than its calls.
+                assert!((3..=3 * 41).contains(&report.done), "{}", report.done);
+                assert!(report.elapsed >= MS * 150, "{:?}", report.elapsed);
+                serials.sort_unstable();
+                serials.dedup();
+                assert_eq!(report.done, serials.len() as u64);
+                assert_eq!(u64::from(report.timeline.iter().sum::<u32>()), report.done);
+            }
+
+            #[test]
+            fn pause_delays_all_calls_that_are_due_meanwhile() {
+                // One client with 200 calls per second, one of which takes half a second: a hundred others were due.
+                let pace = Pace::Open { per_second: 200.0 };
+                let report = go(&plan(1, pace, 0, 1500), async |serial| {
+                    if serial == 20 {
+                        tokio::time::sleep(MS * 500).await;
+                    }
+                    Ok(())
+                });
+                assert_eq!(report.done + report.missed, 300);
+                let late = report.latency.count_between(250_000, 10_000_000);
+                // Calls 20 to 70 waited for more than half of the pause; on a slow machine there are more.
+                assert!(late >= 50, "{late}");
+                assert!(report.longest_gap.0 >= MS * 490, "{:?}", report.longest_gap);
+            }
+
+            #[test]
+            fn calls_of_an_open_loop_are_spread_over_clients_and_time() {
+                let serials = Rc::new(RefCell::new(Vec::new()));
+                let seen = serials.clone();
+                let begun = Instant::now();
+                let pace = Pace::Open { per_second: 100.0 };
+                let report = go(&plan(4, pace, 0, 300), async move |serial| {
+                    // No call begins early.
+                    assert!(begun.elapsed() >= MS * 10 * u32::try_from(serial).unwrap());
+                    seen.borrow_mut().push(serial);
+                    Ok(())
+                });
+                assert_eq!(report.done + report.missed, 30);
+                assert_eq!(report.done, serials.borrow().len() as u64);
+                assert!(report.done > 4, "{}", report.done);
+            }
+
+            #[test]
+            fn calls_that_were_due_but_not_made_are_missed() {
+                // The calls of each of two clients take a fifth of the run, so 100 are too many.
+                let pace = Pace::Open { per_second: 200.0 };
+                let report = go(&plan(2, pace, 0, 500), async |_| {
+                    tokio::time::sleep(MS * 100).await;
+                    Ok(())
+                });
+                assert_eq!(report.done + report.missed, 100);
+                assert!((2..=10).contains(&report.done), "{}", report.done);
+            }
+        }
     }
 }

@@ -269,14 +269,6 @@ mod tests {
         }
 
         #[test]
-        fn the_first_field_can_be_replaced_alone_heavy(old: Option<u64>, new: Option<u64>, rest: Vec<String>) {
-            let bytes = encode(&(old, &rest)).unwrap();
-            let (first, others) = decode_first::<Option<u64>>("test", &bytes).unwrap();
-            prop_assert_eq!(first, old);
-            prop_assert_eq!(encode_first(&new, others).unwrap(), encode(&(new, &rest)).unwrap());
-        }
-
-        #[test]
         fn never_panics_on_garbage(bytes: Vec<u8>) {
             let _ = decode::<Vec<String>>("test", &bytes);
         }
@@ -313,5 +305,19 @@ mod tests {
         let mut other = vec![FORMAT + 1, 7];
         other.extend(crc32fast::hash(&other).to_le_bytes());
         assert!(decode::<u8>("test", &other).unwrap_err().to_string().contains("format 4"));
+    }
+
+    mod ci {
+        use super::*;
+
+        proptest! {
+            #[test]
+            fn the_first_field_can_be_replaced_alone(old: Option<u64>, new: Option<u64>, rest: Vec<String>) {
+                let bytes = encode(&(old, &rest)).unwrap();
+                let (first, others) = decode_first::<Option<u64>>("test", &bytes).unwrap();
+                prop_assert_eq!(first, old);
+                prop_assert_eq!(encode_first(&new, others).unwrap(), encode(&(new, &rest)).unwrap());
+            }
+        }
     }
 }

@@ -452,35 +452,43 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_slow_client_gets_everything_timed() {
-        let (mut client, body) = open_stream(TIME);
-        let value = vec![b'v'; PIECE_BYTES * 10];
-        let commit = commit_of(&value);
-        let sent = tokio::spawn(async move {
-            assert!(client.send_commit(&commit).await.is_ok());
-            client.end(Bytes::new(), Reason::Shutdown, 8);
-        });
-        let (text, whole) = all(body.then(async |piece| {
-            tokio::time::sleep(TIME / 3).await;
-            piece
-        }))
-        .await;
-        sent.await.unwrap();
-        let events: Vec<_> = text.split_terminator("\n\n").collect();
-        assert!(whole && events[0].len() > value.len());
-        assert_eq!(
-            events[1],
-            "event: commit\nid: 8\ndata: {\"revision\":8,\"changes\":1,\"time\":5}"
-        );
-        assert_eq!(events[2], "event: end\ndata: {\"reason\":\"shutdown\",\"revision\":8}");
-    }
-
-    #[tokio::test]
     async fn the_body_of_a_failed_watch_breaks_off() {
         let (mut client, body) = open_stream(TIME);
         assert!(client.send(format_at(5, "")).await.is_ok());
         drop(client);
         let (text, whole) = all(body).await;
         assert_eq!((text.as_str(), whole), ("event: at\nid: 5\ndata: {\"revision\":5}\n\n", false));
+    }
+
+    mod ci {
+        use super::*;
+
+        mod alone {
+            use super::*;
+
+            #[tokio::test]
+            async fn a_slow_client_gets_everything() {
+                let (mut client, body) = open_stream(TIME);
+                let value = vec![b'v'; PIECE_BYTES * 10];
+                let commit = commit_of(&value);
+                let sent = tokio::spawn(async move {
+                    assert!(client.send_commit(&commit).await.is_ok());
+                    client.end(Bytes::new(), Reason::Shutdown, 8);
+                });
+                let (text, whole) = all(body.then(async |piece| {
+                    tokio::time::sleep(TIME / 3).await;
+                    piece
+                }))
+                .await;
+                sent.await.unwrap();
+                let events: Vec<_> = text.split_terminator("\n\n").collect();
+                assert!(whole && events[0].len() > value.len());
+                assert_eq!(
+                    events[1],
+                    "event: commit\nid: 8\ndata: {\"revision\":8,\"changes\":1,\"time\":5}"
+                );
+                assert_eq!(events[2], "event: end\ndata: {\"reason\":\"shutdown\",\"revision\":8}");
+            }
+        }
     }
 }

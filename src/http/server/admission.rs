@@ -274,21 +274,6 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn lists_wait_for_each_other_and_give_up_timed() {
-        let list_wait = Duration::from_millis(200);
-        let admission = Arc::new(Admission { list_wait, ..Admission::new(1, 0) });
-        let first = admission.admit_list(BucketId(1)).await.unwrap();
-        assert!(matches!(admission.admit_list(BucketId(2)).await, Err(Error::Overloaded(_))));
-        let waiting = tokio::spawn({
-            let admission = admission.clone();
-            async move { admission.admit_list(BucketId(1)).await.is_ok() }
-        });
-        tokio::time::sleep(admission.list_wait / 4).await;
-        drop(first);
-        assert!(waiting.await.unwrap());
-    }
-
-    #[tokio::test]
     async fn a_bucket_has_at_most_a_quarter_of_the_lists() {
         let admission = Admission { list_wait: Duration::from_millis(50), ..Admission::new(8, 0) };
         let (one, other) = (BucketId(1), BucketId(2));
@@ -368,5 +353,31 @@ mod tests {
             lists.push(admission.admit_list(BucketId(bucket)).await.unwrap());
         }
         assert!(admission.admit_list(BucketId(9)).await.is_err());
+    }
+
+    mod ci {
+        use super::*;
+
+        mod alone {
+            use super::*;
+
+            #[tokio::test]
+            async fn lists_wait_for_each_other_and_give_up() {
+                let list_wait = Duration::from_millis(200);
+                let admission = Arc::new(Admission { list_wait, ..Admission::new(1, 0) });
+                let first = admission.admit_list(BucketId(1)).await.unwrap();
+                assert!(matches!(
+                    admission.admit_list(BucketId(2)).await,
+                    Err(Error::Overloaded(_))
+                ));
+                let waiting = tokio::spawn({
+                    let admission = admission.clone();
+                    async move { admission.admit_list(BucketId(1)).await.is_ok() }
+                });
+                tokio::time::sleep(admission.list_wait / 4).await;
+                drop(first);
+                assert!(waiting.await.unwrap());
+            }
+        }
     }
 }

@@ -131,15 +131,23 @@ mod tests {
         assert_eq!(copy_small(&bufs, &mut [0; 7]), None);
     }
 
-    #[tokio::test]
-    async fn a_slow_reader_gets_the_whole_answer_timed() {
-        let (ours, mut theirs) = duplex(1);
-        let mut ours = with_short_timeout(ours);
-        let written = tokio::spawn(async move { ours.write_all(b"slowly").await.is_ok() });
-        for byte in b"slowly" {
-            tokio::time::sleep(TIME / 3).await;
-            assert_eq!(theirs.read_u8().await.unwrap(), *byte);
+    mod ci {
+        use super::*;
+
+        mod alone {
+            use super::*;
+
+            #[tokio::test]
+            async fn a_slow_reader_gets_the_whole_answer() {
+                let (ours, mut theirs) = duplex(1);
+                let mut ours = with_short_timeout(ours);
+                let written = tokio::spawn(async move { ours.write_all(b"slowly").await.is_ok() });
+                for byte in b"slowly" {
+                    tokio::time::sleep(TIME / 3).await;
+                    assert_eq!(theirs.read_u8().await.unwrap(), *byte);
+                }
+                assert!(written.await.unwrap());
+            }
         }
-        assert!(written.await.unwrap());
     }
 }

@@ -115,20 +115,26 @@ async fn slow_downloads_of_any_kind_stop_neither_other_buckets_nor_small_request
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn as_many_long_scripts_run_at_once_as_the_executor_has_threads_solo() {
-    let edge = HttpLayer::start(Options { executor_threads: Some(32), ..Options::default() }).await;
-    let long =
-        "local n = 0 for step = 1, 500000 do n = (n * 31 + step) % 1000003 end kvdb.set('n', n)";
-    for bucket in 0..24 {
-        edge.bucket(&format!("id=b{bucket}")).await;
-        assert!(edge.send(&format!("PUT /b{bucket}/scripts/long"), &[], long).await.status < 300);
-    }
-    let client = async |bucket| {
-        for _ in 0..3 {
-            let reply = edge.request(&format!("POST /b{bucket}/scripts/long")).await;
-            assert_eq!(reply.brief(), "200 ");
+mod alone {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn as_many_long_scripts_run_at_once_as_the_executor_has_threads() {
+        let edge =
+            HttpLayer::start(Options { executor_threads: Some(32), ..Options::default() }).await;
+        let long = "local n = 0 for step = 1, 500000 do n = (n * 31 + step) % 1000003 end kvdb.set('n', n)";
+        for bucket in 0..24 {
+            edge.bucket(&format!("id=b{bucket}")).await;
+            assert!(
+                edge.send(&format!("PUT /b{bucket}/scripts/long"), &[], long).await.status < 300
+            );
         }
-    };
-    futures::future::join_all((0..24).map(client)).await;
+        let client = async |bucket| {
+            for _ in 0..3 {
+                let reply = edge.request(&format!("POST /b{bucket}/scripts/long")).await;
+                assert_eq!(reply.brief(), "200 ");
+            }
+        };
+        futures::future::join_all((0..24).map(client)).await;
+    }
 }

@@ -272,11 +272,6 @@ async fn own_parameters_are_honoured_and_some_others_rejected_or_harmless() {
     cross(8).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn every_parameter_is_honoured_rejected_or_harmless_on_every_endpoint_nightly() {
-    cross(1).await;
-}
-
 /// Sends each endpoint its own parameters, and one in `every` of the others.
 async fn cross(every: usize) {
     let edge =
@@ -363,4 +358,13 @@ async fn a_mistyped_bulk_header_is_rejected_and_writes_nothing() {
         assert_eq!(reply.status, status, "{value}: {}", reply.body);
     }
     assert_eq!(edge.request("GET /b/n?key=s").await.brief(), "200 2");
+}
+
+mod nightly {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn every_parameter_is_honoured_rejected_or_harmless_on_every_endpoint() {
+        cross(1).await;
+    }
 }

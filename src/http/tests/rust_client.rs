@@ -38,59 +38,6 @@ async fn strict_bucket() -> (HttpLayer, Bucket) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_worker_extends_retries_and_finishes_its_jobs_at_a_stop_timed() {
-    let (edge, bucket) = strict_bucket().await;
-    let (queue, runs, stop) = (bucket.queue("q"), Mutex::new(Vec::new()), Arc::new(Notify::new()));
-    for payload in ["slow", "poison", "good"] {
-        queue.push(payload).await.unwrap();
-    }
-    let handler = |Job { payload, .. }| {
-        runs.lock().push(payload.clone());
-        let stop = Arc::clone(&stop);
-        async move {
-            if payload == "slow" {
-                tokio::time::sleep(Duration::from_secs(3)).await;
-                stop.notify_one();
-                tokio::time::sleep(Duration::from_secs(1)).await;
-            }
-            if payload == "poison" { Err("boom") } else { Ok(()) }
-        }
-    };
-    let options = WorkOptions {
-        concurrency: 2,
-        ttl: 2,
-        backoff: Duration::from_millis(10),
-        ..WorkOptions::default()
-    };
-    queue.work(&options, stop.notified(), handler).await.unwrap();
-    assert_eq!(
-        ["slow", "poison", "good"].map(|name| runs
-            .lock()
-            .iter()
-            .filter(|candidate| *candidate == name)
-            .count()),
-        [1, 5, 1]
-    );
-    let left = edge.request("GET /b/").await.body;
-    assert!(left.starts_with("q@queue:dead:") && left.lines().count() == 2, "{left}");
-    let denied = bucket.with_key("wrong").queue("q").work(&options, stop.notified(), handler).await;
-    assert_eq!(denied.unwrap_err().code(), Some(ErrorCode::Unauthorized));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_watch_leaves_a_node_that_answers_no_probe_timed() {
-    let ((first, _), (second, other)) = (strict_bucket().await, strict_bucket().await);
-    let ((url, is_silent), (next, _)) = (listen(&first).await, listen(&second).await);
-    let mut watch =
-        Client::new(&format!("{url},{next}")).unwrap().bucket("b").watch("", Start::Now);
-    watch.next().await.unwrap();
-    is_silent.send_replace(true);
-    other.set("k", "v").await.unwrap();
-    let event = tokio::time::timeout(Duration::from_secs(9), watch.next()).await.unwrap();
-    assert_eq!(event.unwrap().changes.len(), 1);
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn an_expiry_is_set_and_removed() {
     let (_edge, bucket) = strict_bucket().await;
     let expiry = async || bucket.get("k").await.unwrap().unwrap().expires_at;
@@ -148,4 +95,67 @@ async fn a_worker_retries_a_job_whose_last_finishing_script_was_refused() {
         jobs
     );
     assert_eq!(edge.request("GET /b/").await.body, "");
+}
+
+mod ci {
+    use super::*;
+
+    mod alone {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread")]
+        async fn a_worker_extends_retries_and_finishes_its_jobs_at_a_stop() {
+            let (edge, bucket) = strict_bucket().await;
+            let (queue, runs, stop) =
+                (bucket.queue("q"), Mutex::new(Vec::new()), Arc::new(Notify::new()));
+            for payload in ["slow", "poison", "good"] {
+                queue.push(payload).await.unwrap();
+            }
+            let handler = |Job { payload, .. }| {
+                runs.lock().push(payload.clone());
+                let stop = Arc::clone(&stop);
+                async move {
+                    if payload == "slow" {
+                        tokio::time::sleep(Duration::from_secs(3)).await;
+                        stop.notify_one();
+                        tokio::time::sleep(Duration::from_secs(1)).await;
+                    }
+                    if payload == "poison" { Err("boom") } else { Ok(()) }
+                }
+            };
+            let options = WorkOptions {
+                concurrency: 2,
+                ttl: 2,
+                backoff: Duration::from_millis(10),
+                ..WorkOptions::default()
+            };
+            queue.work(&options, stop.notified(), handler).await.unwrap();
+            assert_eq!(
+                ["slow", "poison", "good"].map(|name| runs
+                    .lock()
+                    .iter()
+                    .filter(|candidate| *candidate == name)
+                    .count()),
+                [1, 5, 1]
+            );
+            let left = edge.request("GET /b/").await.body;
+            assert!(left.starts_with("q@queue:dead:") && left.lines().count() == 2, "{left}");
+            let denied =
+                bucket.with_key("wrong").queue("q").work(&options, stop.notified(), handler).await;
+            assert_eq!(denied.unwrap_err().code(), Some(ErrorCode::Unauthorized));
+        }
+
+        #[tokio::test(flavor = "multi_thread")]
+        async fn a_watch_leaves_a_node_that_answers_no_probe() {
+            let ((first, _), (second, other)) = (strict_bucket().await, strict_bucket().await);
+            let ((url, is_silent), (next, _)) = (listen(&first).await, listen(&second).await);
+            let mut watch =
+                Client::new(&format!("{url},{next}")).unwrap().bucket("b").watch("", Start::Now);
+            watch.next().await.unwrap();
+            is_silent.send_replace(true);
+            other.set("k", "v").await.unwrap();
+            let event = tokio::time::timeout(Duration::from_secs(9), watch.next()).await.unwrap();
+            assert_eq!(event.unwrap().changes.len(), 1);
+        }
+    }
 }

@@ -252,39 +252,6 @@ async fn a_step_of_one_wall_clock_moves_no_time_but_that_of_a_node_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stale_reads_need_no_leader_and_say_their_age_timed() {
-    let dir = tempfile::tempdir().unwrap();
-    let bucket = BucketName::parse("b").unwrap();
-    let nodes = start(&dir, 3).await;
-    let leader = leader(&nodes).clone();
-    let is_current = |node: &Node| node.group().state_age() < Duration::from_secs(1);
-    eventually("all are current", || nodes.iter().all(is_current)).await;
-    leader.group().create_bucket(bucket.clone(), PolicyPatch::default(), None).await.unwrap();
-    let wrote = leader.group().execute(&bucket, set("k", "v"), None).await.unwrap();
-    let stale = Consistency { stale: true, min_revision: Some(wrote.revision) };
-    for node in &nodes {
-        let (mut txn, age) = node.group().read_with(&bucket, stale).await.unwrap();
-        assert_eq!(txn.get(&key("k")).unwrap().unwrap().value, "v");
-        assert!(age.unwrap() < Duration::from_secs(5), "{age:?}");
-    }
-    let last = nodes.iter().find(|node| node.group().leader() != Leader::ThisNode).unwrap();
-    for node in &nodes {
-        if node.0.host.identity.node_id != last.0.host.identity.node_id {
-            node.shutdown().await.unwrap();
-        }
-    }
-    let old = || last.group().read_stale(&bucket).unwrap().1 > Duration::from_secs(2);
-    eventually("its state gets old", old).await;
-    let (mut txn, age) = last.group().read_with(&bucket, stale).await.unwrap();
-    assert_eq!(txn.get(&key("k")).unwrap().unwrap().value, "v");
-    assert!(age.unwrap() > Duration::from_secs(2), "{age:?}");
-    assert!(last.group().read(&bucket).await.is_err(), "nobody leads");
-    let missing = BucketName::parse("c").unwrap();
-    let refused = last.group().read_stale(&missing).map(|_| ());
-    assert_eq!(refused.unwrap_err(), Error::not_found(Missing::Bucket, "c"));
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn reads_wait_for_the_revision_that_they_ask_for() {
     let dir = tempfile::tempdir().unwrap();
     let bucket = BucketName::parse("b").unwrap();
@@ -417,4 +384,49 @@ async fn garbage_from_a_peer_is_no_damage_of_this_node() {
     ));
     assert!(!node.is_ready(), "the disk is damaged");
     node.shutdown().await.unwrap();
+}
+
+mod ci {
+    use super::*;
+
+    mod alone {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread")]
+        async fn stale_reads_need_no_leader_and_say_their_age() {
+            let dir = tempfile::tempdir().unwrap();
+            let bucket = BucketName::parse("b").unwrap();
+            let nodes = start(&dir, 3).await;
+            let leader = leader(&nodes).clone();
+            let is_current = |node: &Node| node.group().state_age() < Duration::from_secs(1);
+            eventually("all are current", || nodes.iter().all(is_current)).await;
+            leader
+                .group()
+                .create_bucket(bucket.clone(), PolicyPatch::default(), None)
+                .await
+                .unwrap();
+            let wrote = leader.group().execute(&bucket, set("k", "v"), None).await.unwrap();
+            let stale = Consistency { stale: true, min_revision: Some(wrote.revision) };
+            for node in &nodes {
+                let (mut txn, age) = node.group().read_with(&bucket, stale).await.unwrap();
+                assert_eq!(txn.get(&key("k")).unwrap().unwrap().value, "v");
+                assert!(age.unwrap() < Duration::from_secs(5), "{age:?}");
+            }
+            let last = nodes.iter().find(|node| node.group().leader() != Leader::ThisNode).unwrap();
+            for node in &nodes {
+                if node.0.host.identity.node_id != last.0.host.identity.node_id {
+                    node.shutdown().await.unwrap();
+                }
+            }
+            let old = || last.group().read_stale(&bucket).unwrap().1 > Duration::from_secs(2);
+            eventually("its state gets old", old).await;
+            let (mut txn, age) = last.group().read_with(&bucket, stale).await.unwrap();
+            assert_eq!(txn.get(&key("k")).unwrap().unwrap().value, "v");
+            assert!(age.unwrap() > Duration::from_secs(2), "{age:?}");
+            assert!(last.group().read(&bucket).await.is_err(), "nobody leads");
+            let missing = BucketName::parse("c").unwrap();
+            let refused = last.group().read_stale(&missing).map(|_| ());
+            assert_eq!(refused.unwrap_err(), Error::not_found(Missing::Bucket, "c"));
+        }
+    }
 }

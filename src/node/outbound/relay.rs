@@ -334,23 +334,31 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
-    async fn the_wait_for_a_lookup_is_not_a_nodes_silence_timed() {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let url = format!("http://node.test:{}", listener.local_addr().unwrap().port());
-        tokio::spawn(async move {
-            let (mut stream, _) = listener.accept().await.unwrap();
-            assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
-            sleep(Duration::from_secs(1)).await;
-            stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
-        });
-        let has_answered = AtomicBool::new(false);
-        let resolver = move |_| match has_answered.swap(true, Ordering::Relaxed) {
-            false => std::future::ready(Ok(vec![[127, 0, 0, 1].into()])).boxed(),
-            true => std::future::pending().boxed(),
-        };
-        let hosts = Hosts(Arc::new(Names::for_requests(Arc::new(resolver))));
-        let relay = Relay { hosts, ..Relay::default() };
-        assert_eq!(relay.probe(&url, HeaderMap::new()).await.map(drop), Ok(()));
+    mod ci {
+        use super::*;
+
+        mod alone {
+            use super::*;
+
+            #[tokio::test]
+            async fn the_wait_for_a_lookup_is_not_a_nodes_silence() {
+                let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+                let url = format!("http://node.test:{}", listener.local_addr().unwrap().port());
+                tokio::spawn(async move {
+                    let (mut stream, _) = listener.accept().await.unwrap();
+                    assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
+                    sleep(Duration::from_secs(1)).await;
+                    stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
+                });
+                let has_answered = AtomicBool::new(false);
+                let resolver = move |_| match has_answered.swap(true, Ordering::Relaxed) {
+                    false => std::future::ready(Ok(vec![[127, 0, 0, 1].into()])).boxed(),
+                    true => std::future::pending().boxed(),
+                };
+                let hosts = Hosts(Arc::new(Names::for_requests(Arc::new(resolver))));
+                let relay = Relay { hosts, ..Relay::default() };
+                assert_eq!(relay.probe(&url, HeaderMap::new()).await.map(drop), Ok(()));
+            }
+        }
     }
 }

@@ -262,32 +262,43 @@ mod tests {
         assert_eq!(SockRef::from(&stream).tcp_user_timeout().unwrap(), Some(SILENCE_MAX));
     }
 
-    /// The server has a single thread, and one request keeps it for a second.
-    #[tokio::test]
-    async fn cancelled_calls_do_not_end_others_timed() {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        listener.set_nonblocking(true).unwrap();
-        let address = listener.local_addr().unwrap().to_string();
-        std::thread::spawn(move || {
-            let stop = || async { std::thread::sleep(Duration::from_secs(1)) };
-            let routes = Router::new().route("/stop", post(stop)).route("/", post(async || "done"));
-            let runtime = RuntimeBuilder::new_current_thread().enable_all().build().unwrap();
-            runtime.block_on(async {
-                accept_all(TcpListener::from_std(listener).unwrap(), routes, None).await
-            });
-        });
-        let identity = PeerIdentity::new(1, "a".to_owned(), None, "s");
-        let client = Connector::new(Arc::new(identity), None).client().unwrap();
-        let call = |path| tokio::spawn(client.post(format!("http://{address}{path}")).send());
-        call("/").await.unwrap().unwrap();
-        let stopped = call("/stop");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        let cancelled: Vec<_> = (0..CANCELLED).map(|_| call("/")).collect();
-        let other = call("/");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-        cancelled.iter().for_each(tokio::task::JoinHandle::abort);
-        assert!(!stopped.is_finished(), "the server stands still");
-        assert_eq!(stopped.await.unwrap().unwrap().status(), 200);
-        assert_eq!(other.await.unwrap().unwrap().status(), 200);
+    mod ci {
+        use super::*;
+
+        mod alone {
+            use super::*;
+
+            /// The server has a single thread, and one request keeps it for a second.
+            #[tokio::test]
+            async fn cancelled_calls_do_not_end_others() {
+                let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+                listener.set_nonblocking(true).unwrap();
+                let address = listener.local_addr().unwrap().to_string();
+                std::thread::spawn(move || {
+                    let stop = || async { std::thread::sleep(Duration::from_secs(1)) };
+                    let routes =
+                        Router::new().route("/stop", post(stop)).route("/", post(async || "done"));
+                    let runtime =
+                        RuntimeBuilder::new_current_thread().enable_all().build().unwrap();
+                    runtime.block_on(async {
+                        accept_all(TcpListener::from_std(listener).unwrap(), routes, None).await
+                    });
+                });
+                let identity = PeerIdentity::new(1, "a".to_owned(), None, "s");
+                let client = Connector::new(Arc::new(identity), None).client().unwrap();
+                let call =
+                    |path| tokio::spawn(client.post(format!("http://{address}{path}")).send());
+                call("/").await.unwrap().unwrap();
+                let stopped = call("/stop");
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                let cancelled: Vec<_> = (0..CANCELLED).map(|_| call("/")).collect();
+                let other = call("/");
+                tokio::time::sleep(Duration::from_millis(200)).await;
+                cancelled.iter().for_each(tokio::task::JoinHandle::abort);
+                assert!(!stopped.is_finished(), "the server stands still");
+                assert_eq!(stopped.await.unwrap().unwrap().status(), 200);
+                assert_eq!(other.await.unwrap().unwrap().status(), 200);
+            }
+        }
     }
 }

@@ -526,24 +526,6 @@ mod tests {
         assert_eq!([62_048, 65_536].map(table_files), [512, 1384]);
     }
 
-    /// This also prints the figures of the sizing guide.
-    #[test]
-    fn open_table_files_are_read_much_faster_than_reopened_ones_timed_on_disk() {
-        const ROWS: u32 = 200_000;
-        let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
-        let (few, _) = with_table_files(dirs[0].path(), (ROWS, 64 << 20), 65_536);
-        let [open, reopened] = [(&dirs[1], 65_536), (&dirs[2], 8192)].map(|(dir, limit)| {
-            let (many, _) = with_table_files(dir.path(), (ROWS, 20 << 10), limit);
-            let mut ratios = [(); 11].map(|()| read_some(&few, ROWS) / read_some(&many, ROWS));
-            ratios.sort_by(f64::total_cmp);
-            ratios[5]
-        });
-        println!(
-            "the rate relative to that with few files: {open:.2} open, {reopened:.2} reopened"
-        );
-        assert!(open > 2.0 * reopened);
-    }
-
     /// With so many tables waiting to be written to files, RocksDB stops writers, and fails writes that ask
     /// not to wait.
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -564,6 +546,34 @@ mod tests {
         writes.await.unwrap();
         for row in 0..ROWS {
             assert!(db.newest(&row.to_be_bytes()).unwrap().is_some(), "row {row}");
+        }
+    }
+
+    mod nightly {
+        use super::*;
+
+        mod alone {
+            use super::*;
+
+            /// This also prints the figures of the sizing guide.
+            #[test]
+            fn open_table_files_are_read_much_faster_than_reopened_ones() {
+                const ROWS: u32 = 200_000;
+                let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
+                let (few, _) = with_table_files(dirs[0].path(), (ROWS, 64 << 20), 65_536);
+                let [open, reopened] =
+                    [(&dirs[1], 65_536), (&dirs[2], 8192)].map(|(dir, limit)| {
+                        let (many, _) = with_table_files(dir.path(), (ROWS, 20 << 10), limit);
+                        let mut ratios =
+                            [(); 11].map(|()| read_some(&few, ROWS) / read_some(&many, ROWS));
+                        ratios.sort_by(f64::total_cmp);
+                        ratios[5]
+                    });
+                println!(
+                    "the rate relative to that with few files: {open:.2} open, {reopened:.2} reopened"
+                );
+                assert!(open > 2.0 * reopened);
+            }
         }
     }
 }

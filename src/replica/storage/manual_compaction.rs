@@ -123,35 +123,40 @@ mod tests {
         batch.commit().unwrap();
     }
 
-    #[test]
-    fn a_rewrite_in_many_steps_leaves_no_old_file_and_no_deleted_name_heavy() {
-        let root = tempfile::tempdir().unwrap();
-        let state = State::open(&DataDir::open(root.path()).unwrap(), Tuning::default()).unwrap();
-        state.limit_compactions(Some(1 << 20), u64::MAX).unwrap();
-        for bucket in ["a", "b"] {
-            write(&state, (0..100).map(|number| format!("{bucket}{number:03}")), 50_000);
+    mod ci {
+        use super::*;
+
+        #[test]
+        fn a_rewrite_in_many_steps_leaves_no_old_file_and_no_deleted_name() {
+            let root = tempfile::tempdir().unwrap();
+            let state =
+                State::open(&DataDir::open(root.path()).unwrap(), Tuning::default()).unwrap();
+            state.limit_compactions(Some(1 << 20), u64::MAX).unwrap();
+            for bucket in ["a", "b"] {
+                write(&state, (0..100).map(|number| format!("{bucket}{number:03}")), 50_000);
+            }
+            let rounds = || {
+                for round in 0..3 {
+                    let mut batch = state.batch();
+                    batch.delete(format!("a{:03}", 30 * round).into());
+                    // No file has a neighbour of this name, so RocksDB could move its deletion to the last level unchanged.
+                    batch.delete(format!("z{round}").into());
+                    batch.commit().unwrap();
+                    state.flush().unwrap();
+                    let old = state.tables().unwrap();
+                    state.rewrite().unwrap();
+                    assert!(state.tables().unwrap().keys().all(|file| !old.contains_key(file)));
+                    let files = state.db().rocks().live_files().unwrap();
+                    assert!(files.len() > 10 && files.iter().all(|file| file.num_deletions == 0));
+                }
+            };
+            std::thread::scope(|threads| {
+                let rounds = threads.spawn(rounds);
+                while !rounds.is_finished() {
+                    write(&state, (0..100).map(|number| format!("a{number:03}-small")), 10);
+                    std::thread::sleep(std::time::Duration::from_millis(5));
+                }
+            });
         }
-        let rounds = || {
-            for round in 0..3 {
-                let mut batch = state.batch();
-                batch.delete(format!("a{:03}", 30 * round).into());
-                // No file has a neighbour of this name, so RocksDB could move its deletion to the last level unchanged.
-                batch.delete(format!("z{round}").into());
-                batch.commit().unwrap();
-                state.flush().unwrap();
-                let old = state.tables().unwrap();
-                state.rewrite().unwrap();
-                assert!(state.tables().unwrap().keys().all(|file| !old.contains_key(file)));
-                let files = state.db().rocks().live_files().unwrap();
-                assert!(files.len() > 10 && files.iter().all(|file| file.num_deletions == 0));
-            }
-        };
-        std::thread::scope(|threads| {
-            let rounds = threads.spawn(rounds);
-            while !rounds.is_finished() {
-                write(&state, (0..100).map(|number| format!("a{number:03}-small")), 10);
-                std::thread::sleep(std::time::Duration::from_millis(5));
-            }
-        });
     }
 }

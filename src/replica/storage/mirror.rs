@@ -92,14 +92,6 @@ fn mirror() -> Mirror {
     Mirror { memory: MemoryStore::default(), disk: Disk::new() }
 }
 
-/// The golden scripts of `kv` give the same results on disk.
-#[test]
-fn core_scripts_heavy() {
-    for directory in ["apply", "transaction"] {
-        run_scripts(directory, mirror);
-    }
-}
-
 /// A batch keeps changed meta rows decoded. Reading and writing their bytes must work all the same.
 #[test]
 fn a_changed_meta_row_can_be_read_and_written_as_bytes() {
@@ -281,20 +273,6 @@ impl Pair {
     }
 }
 
-proptest! {
-    // Each case opens databases, which is slow: run few cases with many steps.
-    #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
-
-    #[test]
-    fn disk_and_memory_agree_heavy(steps in prop::collection::vec(any_step(), 1..120)) {
-        let mut pair = Pair::new();
-        for step in steps {
-            pair.step(step);
-        }
-        pair.step(Step::Reopen);
-    }
-}
-
 #[test]
 fn a_batch_keeps_the_last_write_of_keys_that_begin_alike() {
     use kvdb_rows::kv::Store;
@@ -308,4 +286,30 @@ fn a_batch_keeps_the_last_write_of_keys_that_begin_alike() {
     }
     batch.commit().unwrap();
     assert_eq!(contents(&*disk.state().view(), false), contents(&memory, false));
+}
+
+mod ci {
+    use super::*;
+
+    /// The golden scripts of `kv` give the same results on disk.
+    #[test]
+    fn core_scripts() {
+        for directory in ["apply", "transaction"] {
+            run_scripts(directory, mirror);
+        }
+    }
+
+    proptest! {
+        // Each case opens databases, which is slow: run few cases with many steps.
+        #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
+
+        #[test]
+        fn disk_and_memory_agree(steps in prop::collection::vec(any_step(), 1..120)) {
+            let mut pair = Pair::new();
+            for step in steps {
+                pair.step(step);
+            }
+            pair.step(Step::Reopen);
+        }
+    }
 }

@@ -266,50 +266,6 @@ mod tests {
     }
 
     #[test]
-    fn views_of_any_age_return_exactly_their_rows_heavy() {
-        with_state(|state| {
-            let mut random = TestRng::deterministic_rng(RngAlgorithm::default());
-            let mut below = |end: u32| random.next_u32() % end;
-            let (mut rows, mut views) = (BTreeMap::new(), VecDeque::new());
-            for step in 1..6000 {
-                let changes: Vec<_> = (0..below(6)).map(|_| (below(60), below(5) == 0)).collect();
-                let value = Bytes::from(format!("{step}"));
-                changes.iter().for_each(|(n, is_put)| {
-                    _ = if *is_put { rows.insert(*n, value.clone()) } else { rows.remove(n) }
-                });
-                commit_value(state, changes, &value);
-                if step % 300 == 0 {
-                    let mut batch = state.batch();
-                    batch.delete_range(key(10), key(40));
-                    batch.commit().unwrap();
-                    rows.retain(|n, _| !(10..40).contains(n));
-                } else if step % 1000 == 1 {
-                    state.flush().unwrap();
-                } else if step % 20 == 7 {
-                    state.db().gaps.clear();
-                }
-                views.push_front((state.view(), rows.clone()));
-                views.truncate(6);
-                for _ in 0..3 {
-                    let (view, rows) = &views[below(views.len() as u32) as usize];
-                    let (start, end, reverse, limit) =
-                        (below(30), 30 + below(32), below(2) == 0, below(12) as usize);
-                    let expected = rows
-                        .range(start..end)
-                        .map(|(n, value)| (Bytes::from(key(*n)), value.clone()));
-                    let expected: Vec<_> = if reverse {
-                        expected.rev().take(limit).collect()
-                    } else {
-                        expected.take(limit).collect()
-                    };
-                    assert_eq!(scan(view, start, end, reverse, limit), expected, "step {step}");
-                }
-            }
-            assert!(state.take_scan_figures().seeks > 5000);
-        });
-    }
-
-    #[test]
     fn a_page_with_a_gap_after_each_row_needs_no_seek_per_row() {
         for reverse in [false, true] {
             with_state(|state| {
@@ -348,6 +304,55 @@ mod tests {
                     skipped[0] > 1000 && skipped[1..].iter().all(|count| *count < 40),
                     "{skipped:?}"
                 );
+            });
+        }
+    }
+
+    mod ci {
+        use super::*;
+
+        #[test]
+        fn views_of_any_age_return_exactly_their_rows() {
+            with_state(|state| {
+                let mut random = TestRng::deterministic_rng(RngAlgorithm::default());
+                let mut below = |end: u32| random.next_u32() % end;
+                let (mut rows, mut views) = (BTreeMap::new(), VecDeque::new());
+                for step in 1..6000 {
+                    let changes: Vec<_> =
+                        (0..below(6)).map(|_| (below(60), below(5) == 0)).collect();
+                    let value = Bytes::from(format!("{step}"));
+                    changes.iter().for_each(|(n, is_put)| {
+                        _ = if *is_put { rows.insert(*n, value.clone()) } else { rows.remove(n) }
+                    });
+                    commit_value(state, changes, &value);
+                    if step % 300 == 0 {
+                        let mut batch = state.batch();
+                        batch.delete_range(key(10), key(40));
+                        batch.commit().unwrap();
+                        rows.retain(|n, _| !(10..40).contains(n));
+                    } else if step % 1000 == 1 {
+                        state.flush().unwrap();
+                    } else if step % 20 == 7 {
+                        state.db().gaps.clear();
+                    }
+                    views.push_front((state.view(), rows.clone()));
+                    views.truncate(6);
+                    for _ in 0..3 {
+                        let (view, rows) = &views[below(views.len() as u32) as usize];
+                        let (start, end, reverse, limit) =
+                            (below(30), 30 + below(32), below(2) == 0, below(12) as usize);
+                        let expected = rows
+                            .range(start..end)
+                            .map(|(n, value)| (Bytes::from(key(*n)), value.clone()));
+                        let expected: Vec<_> = if reverse {
+                            expected.rev().take(limit).collect()
+                        } else {
+                            expected.take(limit).collect()
+                        };
+                        assert_eq!(scan(view, start, end, reverse, limit), expected, "step {step}");
+                    }
+                }
+                assert!(state.take_scan_figures().seeks > 5000);
             });
         }
     }

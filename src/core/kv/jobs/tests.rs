@@ -305,30 +305,6 @@ fn a_partial_import_cannot_be_resumed() {
     bucket.change(&resume).unwrap();
 }
 
-proptest! {
-    /// The model is the order of each queue.
-    #[test]
-    fn only_the_first_job_of_a_queue_is_active_heavy(actions in prop::collection::vec((0..4u8, 0..6u8, 0..2usize, any::<bool>()), 1..60)) {
-        let (mut bucket, mut queues) = (Bucket::new(), [Vec::new(), Vec::new()]);
-        for (action, job, queue, flag) in actions {
-            let (name, queue_name) = (job.to_string(), ["q", "q1"][queue]);
-            let is_new = action < 2 && bucket.put(&name, if flag { json!({"script": "s", "queue": queue_name, "attempts": 1}) } else { json!({"endpoint": "pay", "reply": "s", "queue": queue_name}) }).is_ok();
-            match action {
-                2 if bucket.state(&name) != "gone" => bucket.change(&Change::Cancel(id(&name))).unwrap(),
-                3 if matches!(bucket.job(&name).map(|job| job.state), Some(State::Scheduled)) => _ = bucket.step(&name, if flag { 200 } else { 500 }),
-                _ => {}
-            }
-            if is_new || bucket.state(&name) == "gone" {
-                queues.iter_mut().for_each(|queue| queue.retain(|other| *other != name));
-            }
-            queues[queue].extend(is_new.then_some(name));
-            for (position, name) in queues.iter().flat_map(|queue| queue.iter().enumerate()) {
-                prop_assert_eq!(bucket.state(name) == "queued", position > 0);
-            }
-        }
-    }
-}
-
 #[test]
 fn jobs_of_the_shared_lane_move_to_the_lanes_of_their_scripts() {
     let mut bucket = Bucket::new();
@@ -394,4 +370,32 @@ fn retry_after_delays_a_send_and_keeps_its_jitter() {
         bucket.job("a").unwrap().wake - START
     });
     assert_eq!(wakes, [600_000, 607_777]);
+}
+
+mod ci {
+    use super::*;
+
+    proptest! {
+        /// The model is the order of each queue.
+        #[test]
+        fn only_the_first_job_of_a_queue_is_active(actions in prop::collection::vec((0..4u8, 0..6u8, 0..2usize, any::<bool>()), 1..60)) {
+            let (mut bucket, mut queues) = (Bucket::new(), [Vec::new(), Vec::new()]);
+            for (action, job, queue, flag) in actions {
+                let (name, queue_name) = (job.to_string(), ["q", "q1"][queue]);
+                let is_new = action < 2 && bucket.put(&name, if flag { json!({"script": "s", "queue": queue_name, "attempts": 1}) } else { json!({"endpoint": "pay", "reply": "s", "queue": queue_name}) }).is_ok();
+                match action {
+                    2 if bucket.state(&name) != "gone" => bucket.change(&Change::Cancel(id(&name))).unwrap(),
+                    3 if matches!(bucket.job(&name).map(|job| job.state), Some(State::Scheduled)) => _ = bucket.step(&name, if flag { 200 } else { 500 }),
+                    _ => {}
+                }
+                if is_new || bucket.state(&name) == "gone" {
+                    queues.iter_mut().for_each(|queue| queue.retain(|other| *other != name));
+                }
+                queues[queue].extend(is_new.then_some(name));
+                for (position, name) in queues.iter().flat_map(|queue| queue.iter().enumerate()) {
+                    prop_assert_eq!(bucket.state(name) == "queued", position > 0);
+                }
+            }
+        }
+    }
 }

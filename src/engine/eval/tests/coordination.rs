@@ -132,48 +132,6 @@ impl Leader {
     }
 }
 
-// apache/artemis#2700, sidekiq/sidekiq#5917, zoolutions/pgbus#389
-#[test]
-fn the_counts_follow_every_change_across_an_upgrade_heavy() {
-    for seed in 0..8 {
-        let (mut leader, mut random, mut taken) =
-            (Leader::new(), fastrand::Rng::with_seed(seed), Vec::new());
-        // Under a quota each job has three keys, as in such data.
-        leader.quotas = [1 << 30; 2];
-        for step in 0..250 {
-            if step == seed * 15 {
-                leader.forget_counts();
-                leader.quotas = [0; 2];
-            }
-            let time = random.choice([0, 0, 0, 1, 200, 256, 30_000, 65_536, 20_000_000]).unwrap();
-            let (delay, id) = (format!("delay={}", time as f64 / 1000.0), random.u8(..4));
-            match random.u8(..14) {
-                0..3 => _ = leader.coordinate(Push, &format!("attempts={}&{delay}", 1 + id % 2)),
-                3 => _ = leader.coordinate(Push, &format!("id=a.{id}&attempts=1&{delay}")),
-                4..7 => taken.extend(Some(leader.coordinate(Take, "")).filter(Value::is_object)),
-                7..10 if !taken.is_empty() => {
-                    let job = &taken[random.usize(taken.len().saturating_sub(2)..taken.len())];
-                    leader.settle(random.choice([Ack, Nack, Defer, Extend]).unwrap(), job, &delay);
-                }
-                10 => {
-                    _ = leader
-                        .coordinate(if id == 0 { Redrive } else { Cancel }, &format!("id=a.{id}"))
-                }
-                11 => _ = leader.lua("kvdb.delete(kvdb.list('q@queue:dead:')[2] or 'none')"),
-                _ => leader.now += time,
-            }
-            assert_eq!(leader.counts(), leader.recount(), "seed {seed}, step {step}");
-        }
-        assert_eq!(dead_letters(&leader.store, leader.bucket).unwrap(), leader.counts()[3]);
-        leader.lua("for _, key in kvdb.list('q@queue:') do kvdb.delete(key) end");
-        assert_eq!(
-            store::rows(&leader.store, leader.bucket, Table::Index, b"\0", None, false).count(),
-            0
-        );
-        store::verify(&leader.store).unwrap();
-    }
-}
-
 #[test]
 fn a_small_job_has_one_key_and_keeps_its_receipt_and_its_ttl() {
     let mut leader = leader();
@@ -425,38 +383,6 @@ fn an_exhausted_job_of_a_failed_batch_does_not_hide_the_next() {
 }
 
 #[test]
-fn a_backlog_far_above_any_quota_can_be_drained_heavy() {
-    for [max_keys, max_bytes, node_keys, node_bytes] in
-        [[1, 0, 0, 0], [0, 1, 0, 0], [0, 0, 1, 0], [0, 0, 0, 1]]
-    {
-        let mut leader = leader();
-        leader.lua("for _ = 1, 150 do queue.push('q', string.rep('x', 900), { attempts = 2 }) end");
-        let policy = PolicyPatch {
-            max_keys: Some(max_keys),
-            max_bytes: Some(max_bytes),
-            ..Default::default()
-        };
-        leader.operate(Operation::ChangePolicy(policy.into()));
-        leader.quotas = [node_keys, node_bytes];
-        assert_eq!(leader.coordinate(Push, ""), 413);
-        for action in [Extend, Defer, Nack] {
-            let job = leader.coordinate(Take, "");
-            assert!(job.is_object() && leader.settle(action, &job, "").is_object(), "{job}");
-        }
-        assert_eq!(leader.lua("queue.take('q') kvdb.set('k', 1)"), 413);
-        assert_eq!(
-            leader
-                .lua("queue.nack('q', queue.take('q').receipt) kvdb.set('t', 1) kvdb.delete('t')"),
-            200
-        );
-        while leader.counts()[0] > 0 {
-            leader.fail_next(&format!("error={}", "e".repeat(999)));
-        }
-        assert_eq!(leader.counts(), [0, 0, 1, 149]);
-    }
-}
-
-#[test]
 fn an_import_has_the_same_counts_in_either_order_of_its_keys() {
     let mut source = leader();
     for query in ["id=leased", "", "id=due", "id=delayed&delay=9", "delay=9"] {
@@ -541,4 +467,96 @@ fn far_above_the_quota_of_a_node_a_queue_works_but_cannot_grow_for_ever() {
     }
     assert_eq!(leader.coordinate(Redrive, ""), 413);
     assert_eq!(leader.counts(), [0, 0, 1, 3]);
+}
+
+mod ci {
+    use super::*;
+
+    // apache/artemis#2700, sidekiq/sidekiq#5917, zoolutions/pgbus#389
+    #[test]
+    fn the_counts_follow_every_change_across_an_upgrade() {
+        for seed in 0..8 {
+            let (mut leader, mut random, mut taken) =
+                (Leader::new(), fastrand::Rng::with_seed(seed), Vec::new());
+            // Under a quota each job has three keys, as in such data.
+            leader.quotas = [1 << 30; 2];
+            for step in 0..250 {
+                if step == seed * 15 {
+                    leader.forget_counts();
+                    leader.quotas = [0; 2];
+                }
+                let time =
+                    random.choice([0, 0, 0, 1, 200, 256, 30_000, 65_536, 20_000_000]).unwrap();
+                let (delay, id) = (format!("delay={}", time as f64 / 1000.0), random.u8(..4));
+                match random.u8(..14) {
+                    0..3 => {
+                        _ = leader.coordinate(Push, &format!("attempts={}&{delay}", 1 + id % 2))
+                    }
+                    3 => _ = leader.coordinate(Push, &format!("id=a.{id}&attempts=1&{delay}")),
+                    4..7 => {
+                        taken.extend(Some(leader.coordinate(Take, "")).filter(Value::is_object))
+                    }
+                    7..10 if !taken.is_empty() => {
+                        let job = &taken[random.usize(taken.len().saturating_sub(2)..taken.len())];
+                        leader.settle(
+                            random.choice([Ack, Nack, Defer, Extend]).unwrap(),
+                            job,
+                            &delay,
+                        );
+                    }
+                    10 => {
+                        _ = leader.coordinate(
+                            if id == 0 { Redrive } else { Cancel },
+                            &format!("id=a.{id}"),
+                        )
+                    }
+                    11 => _ = leader.lua("kvdb.delete(kvdb.list('q@queue:dead:')[2] or 'none')"),
+                    _ => leader.now += time,
+                }
+                assert_eq!(leader.counts(), leader.recount(), "seed {seed}, step {step}");
+            }
+            assert_eq!(dead_letters(&leader.store, leader.bucket).unwrap(), leader.counts()[3]);
+            leader.lua("for _, key in kvdb.list('q@queue:') do kvdb.delete(key) end");
+            assert_eq!(
+                store::rows(&leader.store, leader.bucket, Table::Index, b"\0", None, false).count(),
+                0
+            );
+            store::verify(&leader.store).unwrap();
+        }
+    }
+
+    #[test]
+    fn a_backlog_far_above_any_quota_can_be_drained() {
+        for [max_keys, max_bytes, node_keys, node_bytes] in
+            [[1, 0, 0, 0], [0, 1, 0, 0], [0, 0, 1, 0], [0, 0, 0, 1]]
+        {
+            let mut leader = leader();
+            leader.lua(
+                "for _ = 1, 150 do queue.push('q', string.rep('x', 900), { attempts = 2 }) end",
+            );
+            let policy = PolicyPatch {
+                max_keys: Some(max_keys),
+                max_bytes: Some(max_bytes),
+                ..Default::default()
+            };
+            leader.operate(Operation::ChangePolicy(policy.into()));
+            leader.quotas = [node_keys, node_bytes];
+            assert_eq!(leader.coordinate(Push, ""), 413);
+            for action in [Extend, Defer, Nack] {
+                let job = leader.coordinate(Take, "");
+                assert!(job.is_object() && leader.settle(action, &job, "").is_object(), "{job}");
+            }
+            assert_eq!(leader.lua("queue.take('q') kvdb.set('k', 1)"), 413);
+            assert_eq!(
+                leader.lua(
+                    "queue.nack('q', queue.take('q').receipt) kvdb.set('t', 1) kvdb.delete('t')"
+                ),
+                200
+            );
+            while leader.counts()[0] > 0 {
+                leader.fail_next(&format!("error={}", "e".repeat(999)));
+            }
+            assert_eq!(leader.counts(), [0, 0, 1, 149]);
+        }
+    }
 }

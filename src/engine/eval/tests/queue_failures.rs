@@ -115,36 +115,6 @@ fn simulate(mut leader: Leader, consumer: Consumer, fault: Fault) -> ([u64; 3], 
 }
 
 #[test]
-fn no_fault_of_any_consumer_loses_a_good_job_or_delays_it_for_long_heavy() {
-    use {Consumer::*, Fault::*};
-    let mut wrong = Vec::new();
-    for (consumer, fault, stay, dead, wait_max) in [
-        (Script, Outage, 0, 0, 6),
-        (Script, BadJobs, 6, 0, 1),
-        (Script, CrashingJob, 1, 0, 1),
-        (Script, Restart, 0, 0, 2),
-        (Batch, Outage, 0, 0, 2),
-        (Batch, BadJobs, 6, 0, 3),
-        (Batch, CrashingJob, 1, 0, 2),
-        (Batch, Restart, 0, 0, 1),
-        (Worker, Outage, 0, 0, 19),
-        (Worker, BadJobs, 0, 6, 0),
-        // Three leases of 2 s end, and then the six neighbours run one at a time.
-        (Worker, CrashingJob, 0, 1, 12),
-        (Worker, Restart, 0, 0, 2),
-    ] {
-        let (jobs, wait) = simulate(leader(), consumer, fault);
-        if jobs != [0, stay, dead] || wait > wait_max {
-            wrong.push(format!("{consumer:?}, {fault:?}: {jobs:?}, {wait} s"));
-        }
-    }
-    assert!(wrong.is_empty(), "{wrong:#?}");
-    // If every failure uses an attempt, the same outage makes dead letters.
-    let ([undone, _, dead], _) = simulate(strict_leader(), Script, Outage);
-    assert!(dead > 0 && undone == dead);
-}
-
-#[test]
 fn after_a_short_outage_all_jobs_are_due_and_after_a_long_one_within_a_minute() {
     for (max, step_ms, wait_ms) in [(1, 100, 0), (10, 100, 0), (1, 30_000, 60_000)] {
         let mut leader = leader();
@@ -241,5 +211,39 @@ fn a_crashing_job_does_not_use_up_the_attempts_of_its_neighbour() {
         });
         assert_eq!(Vec::from_iter(done), ["good"], "{attempts}");
         assert_eq!(leader.counts(), [0, 0, 0, 1]);
+    }
+}
+
+mod ci {
+    use super::*;
+
+    #[test]
+    fn no_fault_of_any_consumer_loses_a_good_job_or_delays_it_for_long() {
+        use {Consumer::*, Fault::*};
+        let mut wrong = Vec::new();
+        for (consumer, fault, stay, dead, wait_max) in [
+            (Script, Outage, 0, 0, 6),
+            (Script, BadJobs, 6, 0, 1),
+            (Script, CrashingJob, 1, 0, 1),
+            (Script, Restart, 0, 0, 2),
+            (Batch, Outage, 0, 0, 2),
+            (Batch, BadJobs, 6, 0, 3),
+            (Batch, CrashingJob, 1, 0, 2),
+            (Batch, Restart, 0, 0, 1),
+            (Worker, Outage, 0, 0, 19),
+            (Worker, BadJobs, 0, 6, 0),
+            // Three leases of 2 s end, and then the six neighbours run one at a time.
+            (Worker, CrashingJob, 0, 1, 12),
+            (Worker, Restart, 0, 0, 2),
+        ] {
+            let (jobs, wait) = simulate(leader(), consumer, fault);
+            if jobs != [0, stay, dead] || wait > wait_max {
+                wrong.push(format!("{consumer:?}, {fault:?}: {jobs:?}, {wait} s"));
+            }
+        }
+        assert!(wrong.is_empty(), "{wrong:#?}");
+        // If every failure uses an attempt, the same outage makes dead letters.
+        let ([undone, _, dead], _) = simulate(strict_leader(), Script, Outage);
+        assert!(dead > 0 && undone == dead);
     }
 }

@@ -283,16 +283,20 @@ fn random_histories_keep_the_guarantees() {
     assert_eq!(broken_guarantees(), [""; 0]);
 }
 
-#[test]
-fn the_checker_finds_planted_bugs_heavy() {
-    for (mutant, broken) in [
-        (Mutant::QueueKeepsReplaced, "at most one job per ID waits"),
-        (Mutant::QueueAckKeepsJob, "no job disappears or appears"),
-        (Mutant::QueueAcceptsOldReceipt, "a job is settled only once"),
-    ] {
-        PLANTED.set(Some(mutant));
-        let found = broken_guarantees();
-        let is_expected = found.iter().any(|violation| violation.contains(broken));
-        assert!(is_expected, "{mutant:?}: {found:?}");
+mod ci {
+    use super::*;
+
+    #[test]
+    fn the_checker_finds_planted_bugs() {
+        for (mutant, broken) in [
+            (Mutant::QueueKeepsReplaced, "at most one job per ID waits"),
+            (Mutant::QueueAckKeepsJob, "no job disappears or appears"),
+            (Mutant::QueueAcceptsOldReceipt, "a job is settled only once"),
+        ] {
+            PLANTED.set(Some(mutant));
+            let found = broken_guarantees();
+            let is_expected = found.iter().any(|violation| violation.contains(broken));
+            assert!(is_expected, "{mutant:?}: {found:?}");
+        }
     }
 }

@@ -101,48 +101,6 @@ fn run(
 }
 
 #[test]
-fn a_random_value_stays_with_its_item_and_no_request_is_sent_twice_heavy() {
-    let (items, mut rng) = (["a", "b", "c"], fastrand::Rng::with_seed(1));
-    for (_, function) in FUNCTIONS {
-        let mut skipped_after_sending = 0;
-        for case in 0..48 {
-            let is_loop = case % 2 == 0 && *function != NUMBER;
-            let senders = rng.u8(1..1 << items.len());
-            let sends = |number: usize| senders & (1 << number) != 0;
-            let visits = items
-                .iter()
-                .enumerate()
-                .map(|(number, item)| format!("visit('{item}', {})", sends(number)));
-            let source = format!(
-                "local queue = require('@kvdb/queue')
-                local function visit(item, sends)
-                  if kvdb.get(item) then return end
-                  local value = {function}
-                  if sends then kvdb.fetch('p', {{path = `/{{item}}`, body = value}}) end
-                  kvdb.say(item, ' ', value)
-                end\n{}",
-                // Calls on one line have the same place, as those of a loop have.
-                visits.collect::<Vec<_>>().join(if is_loop { " " } else { "\n" })
-            );
-            let (sent, output) = run(source.clone(), &items, &mut rng);
-            let kept: BTreeMap<_, _> =
-                output.lines().map(|line| line.split_once(' ').unwrap()).collect();
-            skipped_after_sending +=
-                sent.keys().filter(|item| !kept.contains_key(item.as_str())).count();
-            if *function == MARKER {
-                assert!(sent.values().all(|body| body == "hunter22"), "{sent:?}");
-                continue;
-            }
-            let pairs: BTreeSet<_> =
-                sent.iter().map(|(item, value)| (&**item, &**value)).chain(kept).collect();
-            let (owners, values): (BTreeSet<_>, BTreeSet<_>) = pairs.iter().copied().unzip();
-            assert_eq!([owners.len(), values.len()], [pairs.len(); 2], "{pairs:?}: {source}");
-        }
-        assert!(skipped_after_sending > 0, "{function}");
-    }
-}
-
-#[test]
 fn an_encoded_token_is_never_issued_again_with_other_options() {
     let mut rng = fastrand::Rng::with_seed(1);
     for other in ["ttl = 2592000", "ttl = 60, prefix = 'u'", "ttl = 60, permissions = {'read'}"] {
@@ -181,5 +139,51 @@ fn a_request_is_not_sent_again_for_another_order_of_its_fields() {
             }
         }
         assert_eq!(sent, if is_same { 1 } else { 2 }, "{second}");
+    }
+}
+
+mod ci {
+    use super::*;
+
+    #[test]
+    fn a_random_value_stays_with_its_item_and_no_request_is_sent_twice() {
+        let (items, mut rng) = (["a", "b", "c"], fastrand::Rng::with_seed(1));
+        for (_, function) in FUNCTIONS {
+            let mut skipped_after_sending = 0;
+            for case in 0..48 {
+                let is_loop = case % 2 == 0 && *function != NUMBER;
+                let senders = rng.u8(1..1 << items.len());
+                let sends = |number: usize| senders & (1 << number) != 0;
+                let visits = items
+                    .iter()
+                    .enumerate()
+                    .map(|(number, item)| format!("visit('{item}', {})", sends(number)));
+                let source = format!(
+                    "local queue = require('@kvdb/queue')
+                local function visit(item, sends)
+                  if kvdb.get(item) then return end
+                  local value = {function}
+                  if sends then kvdb.fetch('p', {{path = `/{{item}}`, body = value}}) end
+                  kvdb.say(item, ' ', value)
+                end\n{}",
+                    // Calls on one line have the same place, as those of a loop have.
+                    visits.collect::<Vec<_>>().join(if is_loop { " " } else { "\n" })
+                );
+                let (sent, output) = run(source.clone(), &items, &mut rng);
+                let kept: BTreeMap<_, _> =
+                    output.lines().map(|line| line.split_once(' ').unwrap()).collect();
+                skipped_after_sending +=
+                    sent.keys().filter(|item| !kept.contains_key(item.as_str())).count();
+                if *function == MARKER {
+                    assert!(sent.values().all(|body| body == "hunter22"), "{sent:?}");
+                    continue;
+                }
+                let pairs: BTreeSet<_> =
+                    sent.iter().map(|(item, value)| (&**item, &**value)).chain(kept).collect();
+                let (owners, values): (BTreeSet<_>, BTreeSet<_>) = pairs.iter().copied().unzip();
+                assert_eq!([owners.len(), values.len()], [pairs.len(); 2], "{pairs:?}: {source}");
+            }
+            assert!(skipped_after_sending > 0, "{function}");
+        }
     }
 }

@@ -431,7 +431,11 @@ fn one_failing_expiry_holds_up_no_other_and_fires_after_a_repair() {
     expire_all_but_one(2000);
 }
 
-#[test]
-fn one_failing_expiry_among_100000_nightly() {
-    expire_all_but_one(100_000);
+mod nightly {
+    use super::*;
+
+    #[test]
+    fn one_failing_expiry_among_100000() {
+        expire_all_but_one(100_000);
+    }
 }

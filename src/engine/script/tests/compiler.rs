@@ -17,32 +17,6 @@ fn calls_within_calls() -> String {
     source + &"e() ".repeat(80)
 }
 
-#[test]
-fn compiling_takes_time_and_memory_by_the_length_of_the_source_timed() {
-    let constants = (1..60).fold("local s0 = ('x') .. 'yyyyyyyy'\n".to_owned(), |text, i| {
-        text + &format!("local s{i} = s{0} .. s{0} .. 'z'\n", i - 1)
-    });
-    for (what, source) in [
-        ("inlining", calls_within_calls()),
-        ("constant strings", constants),
-        ("unrolling", "for i=1,9 do for i=1,9 do for i=1,9 do f() g() h() end end end ".repeat(50)),
-        ("tables", format!("return {}{}", "{{},".repeat(60), "}".repeat(60))),
-        (
-            "closures",
-            format!("local a = 1 {} a = a {}", "f(function() ".repeat(60), "end) ".repeat(60)),
-        ),
-        ("parentheses", format!("return {}1{}", "(".repeat(150), ")".repeat(150))),
-        ("interpolation", format!("local a = 'x' {}", "local a = `{a}{a}{a}` ".repeat(60))),
-        ("conditions", format!("return {}1", "if a and b or c then 2 else ".repeat(100))),
-    ] {
-        let begun = process_cpu_time();
-        let bytecode = compile(&source).unwrap();
-        let took = process_cpu_time() - begun;
-        assert!(bytecode.len() <= 64 * source.len() + (64 << 10), "{what}: {}", bytecode.len());
-        assert!(took < Duration::from_millis(500), "{what}: {took:?}");
-    }
-}
-
 /// The parser limits nesting and the length of a chain, but not their product.
 #[test]
 fn the_deepest_syntax_trees_do_not_overflow_the_stack() {
@@ -133,4 +107,50 @@ fn ignoring_an_attribute_changes_no_text_and_no_line() {
 fn looking_for_an_attribute_rejects_no_source_that_needs_optimization() {
     let constants: String = (0..210).map(|n| format!("local c{n} = {n}\n")).collect();
     assert_eq!(world().prints(&format!("{constants}kvdb.print('a@b') -- alternative")), "a@b");
+}
+
+mod ci {
+    use super::*;
+
+    mod alone {
+        use super::*;
+
+        #[test]
+        fn compiling_takes_time_and_memory_by_the_length_of_the_source() {
+            let constants = (1..60)
+                .fold("local s0 = ('x') .. 'yyyyyyyy'\n".to_owned(), |text, i| {
+                    text + &format!("local s{i} = s{0} .. s{0} .. 'z'\n", i - 1)
+                });
+            for (what, source) in [
+                ("inlining", calls_within_calls()),
+                ("constant strings", constants),
+                (
+                    "unrolling",
+                    "for i=1,9 do for i=1,9 do for i=1,9 do f() g() h() end end end ".repeat(50),
+                ),
+                ("tables", format!("return {}{}", "{{},".repeat(60), "}".repeat(60))),
+                (
+                    "closures",
+                    format!(
+                        "local a = 1 {} a = a {}",
+                        "f(function() ".repeat(60),
+                        "end) ".repeat(60)
+                    ),
+                ),
+                ("parentheses", format!("return {}1{}", "(".repeat(150), ")".repeat(150))),
+                ("interpolation", format!("local a = 'x' {}", "local a = `{a}{a}{a}` ".repeat(60))),
+                ("conditions", format!("return {}1", "if a and b or c then 2 else ".repeat(100))),
+            ] {
+                let begun = process_cpu_time();
+                let bytecode = compile(&source).unwrap();
+                let took = process_cpu_time() - begun;
+                assert!(
+                    bytecode.len() <= 64 * source.len() + (64 << 10),
+                    "{what}: {}",
+                    bytecode.len()
+                );
+                assert!(took < Duration::from_millis(500), "{what}: {took:?}");
+            }
+        }
+    }
 }

@@ -398,23 +398,6 @@ fn judge(outcome: &Outcome) -> TestCaseResult {
 }
 
 #[test]
-fn no_program_harms_heavy() {
-    fuzz(150, program(), |program: String| {
-        let source = format!("{PREAMBLE}{program}");
-        let mut world = field();
-        let outcome = world.run(&source);
-        judge(&outcome)?;
-        let after = world.run("kvdb.say(kvdb.get('k'), #kvdb.list(''), n or nil, deep or nil)");
-        prop_assert_eq!(golden(&after), "200\ncontent-type: text/plain\n> v3nilnil\\n\n");
-        let again = field().run(&source);
-        if let (Some(first), Some(second)) = (shown(&outcome), shown(&again)) {
-            prop_assert_eq!(first, second);
-        }
-        Ok(())
-    });
-}
-
-#[test]
 fn no_bytes_are_a_program_that_harms() {
     let words = one_of(&[
         "local ",
@@ -476,4 +459,25 @@ fn no_bytes_are_a_program_that_harms() {
             Err(other) => Err(TestCaseError::fail(format!("{other:?}"))),
         }
     });
+}
+
+mod ci {
+    use super::*;
+
+    #[test]
+    fn no_program_harms() {
+        fuzz(150, program(), |program: String| {
+            let source = format!("{PREAMBLE}{program}");
+            let mut world = field();
+            let outcome = world.run(&source);
+            judge(&outcome)?;
+            let after = world.run("kvdb.say(kvdb.get('k'), #kvdb.list(''), n or nil, deep or nil)");
+            prop_assert_eq!(golden(&after), "200\ncontent-type: text/plain\n> v3nilnil\\n\n");
+            let again = field().run(&source);
+            if let (Some(first), Some(second)) = (shown(&outcome), shown(&again)) {
+                prop_assert_eq!(first, second);
+            }
+            Ok(())
+        });
+    }
 }

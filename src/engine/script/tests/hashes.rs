@@ -79,42 +79,6 @@ fn uuids_are_different_and_follow_the_seed() {
 }
 
 #[test]
-fn work_on_bytes_costs_steps_timed() {
-    let kib = |call: &str, kib: usize| {
-        let source = format!("local s = ('x'):rep({kib} * 1024) local f = {call} f(s)");
-        let outcome = world().run(&source);
-        outcome.result.unwrap();
-        outcome.cost.fuel
-    };
-    for call in [
-        "kvdb.sha256",
-        "kvdb.base64.encode",
-        "kvdb.base64.decode",
-        "function(s) kvdb.hmac('k', s) end",
-        "function(s) kvdb.hmac(s, 'k') end",
-        "kvdb.log",
-    ] {
-        // Without the steps of `rep`.
-        let plain = kib("function() end", 1000) - kib("function() end", 100);
-        let paid = kib(call, 1000) - kib(call, 100) - plain;
-        assert!((890..=1000).contains(&paid), "{call}: {paid}");
-    }
-    for source in [
-        "local s = ('x'):rep(1e7) while true do kvdb.sha256(s) end",
-        "local s = ('x'):rep(1e7) while true do kvdb.hmac('k', s) end",
-        "local s = ('x'):rep(1e6) while true do kvdb.base64.encode(s) end",
-        "local s = ('x'):rep(1e6) while true do kvdb.base64.decode(s) end",
-        "local s = ('x'):rep(1e6) while true do kvdb.log(s) end",
-        "while true do kvdb.uuid() end",
-    ] {
-        let outcome = World::new(Limits { fuel: u64::MAX, time_ms: 200, ..limits() }).run(source);
-        assert!(outcome.took < Duration::from_millis(1500), "{source}: {:?}", outcome.took);
-        let time = matches!(outcome.result, Err(Error::ScriptLimit { limit: "time", .. }));
-        assert!(time, "{source}: {:?}", outcome.result);
-    }
-}
-
-#[test]
 fn logged_lines_are_kept_even_if_the_script_fails() {
     let mut world = world().with("a", "1");
     let outcome =
@@ -147,4 +111,49 @@ fn a_call_reports_its_cost() {
     let memory = world.run(source).cost.memory_bytes;
     assert!((3_000_000..5_000_000).contains(&memory), "{memory}");
     assert_eq!(world.run("x = = 1").cost, Cost::default());
+}
+
+mod ci {
+    use super::*;
+
+    mod alone {
+        use super::*;
+
+        #[test]
+        fn work_on_bytes_costs_steps() {
+            let kib = |call: &str, kib: usize| {
+                let source = format!("local s = ('x'):rep({kib} * 1024) local f = {call} f(s)");
+                let outcome = world().run(&source);
+                outcome.result.unwrap();
+                outcome.cost.fuel
+            };
+            for call in [
+                "kvdb.sha256",
+                "kvdb.base64.encode",
+                "kvdb.base64.decode",
+                "function(s) kvdb.hmac('k', s) end",
+                "function(s) kvdb.hmac(s, 'k') end",
+                "kvdb.log",
+            ] {
+                // Without the steps of `rep`.
+                let plain = kib("function() end", 1000) - kib("function() end", 100);
+                let paid = kib(call, 1000) - kib(call, 100) - plain;
+                assert!((890..=1000).contains(&paid), "{call}: {paid}");
+            }
+            for source in [
+                "local s = ('x'):rep(1e7) while true do kvdb.sha256(s) end",
+                "local s = ('x'):rep(1e7) while true do kvdb.hmac('k', s) end",
+                "local s = ('x'):rep(1e6) while true do kvdb.base64.encode(s) end",
+                "local s = ('x'):rep(1e6) while true do kvdb.base64.decode(s) end",
+                "local s = ('x'):rep(1e6) while true do kvdb.log(s) end",
+                "while true do kvdb.uuid() end",
+            ] {
+                let outcome =
+                    World::new(Limits { fuel: u64::MAX, time_ms: 200, ..limits() }).run(source);
+                assert!(outcome.took < Duration::from_millis(1500), "{source}: {:?}", outcome.took);
+                let time = matches!(outcome.result, Err(Error::ScriptLimit { limit: "time", .. }));
+                assert!(time, "{source}: {:?}", outcome.result);
+            }
+        }
+    }
 }

@@ -211,13 +211,6 @@ fn difference(seed: u64, calls: u64) -> Option<String> {
 }
 
 #[test]
-fn fuzz_a_kept_vm_gives_the_results_of_a_new_one_heavy() {
-    // Each round of `make fuzz` sets another seed.
-    let first = std::env::var("PROPTEST_RNG_SEED").map_or(0, |seed| seed.parse().unwrap());
-    assert_eq!((first..first + 12).find_map(|seed| difference(seed, 60)), None);
-}
-
-#[test]
 fn the_comparison_notices_each_broken_rule() {
     for rule in 1..=5 {
         BROKEN_RULE.set(rule);
@@ -292,4 +285,15 @@ fn many_modules_stay_within_the_bound_and_one_that_always_changes_is_rarely_reco
     let (mut world, before) = (with_modules(), RECORDINGS.get());
     (0..1000).for_each(|_| drop(world.prints("require('base').count()")));
     assert!((1..=6).contains(&(RECORDINGS.get() - before)));
+}
+
+mod ci {
+    use super::*;
+
+    #[test]
+    fn fuzz_a_kept_vm_gives_the_results_of_a_new_one() {
+        // Each round of `make fuzz` sets another seed.
+        let first = std::env::var("PROPTEST_RNG_SEED").map_or(0, |seed| seed.parse().unwrap());
+        assert_eq!((first..first + 12).find_map(|seed| difference(seed, 60)), None);
+    }
 }

@@ -13,35 +13,6 @@ fn timed() -> World {
 }
 
 #[test]
-fn endless_loops_end_at_the_limit_of_steps_heavy() {
-    for source in [
-        "while true do end",
-        "repeat until false",
-        "for i = 1, math.huge do end",
-        "local function f() return f() end while true do pcall(f) end",
-        "local t = setmetatable({}, {__index = function(t, k) return t[k + 1] end}) while true do pcall(function() return t[1] end) end",
-        "for _ in function() return 1 end do end",
-        "while true do pcall(function() end) end",
-        "while true do pcall(error) end",
-        "while true do xpcall(error, function() error() end) end",
-        "while true do coroutine.wrap(function() coroutine.yield() end)() end",
-        "local function f() coroutine.wrap(f)() end while true do pcall(f) end",
-        "local s = ('a'):rep(30) s:find(('a?'):rep(30) .. s .. 'b')",
-        "(('x'):rep(50000)):find('.-.-.-b')",
-        "while true do kvdb.get('a') end",
-        "while true do kvdb.json.encode({1,2,3}) end",
-        "while true do math.random() end",
-    ] {
-        let outcome = World::new(Limits { fuel: 40_000, time_ms: 60_000, ..limits() }).run(source);
-        assert!(
-            matches!(outcome.result, Err(Error::ScriptLimit { limit: "fuel", .. })),
-            "{source}: {:?}",
-            outcome.result
-        );
-    }
-}
-
-#[test]
 fn the_limit_of_steps_cannot_be_caught() {
     for source in [
         "kvdb.set('a', 'b') pcall(function() while true do end end) kvdb.print('out')",
@@ -62,46 +33,6 @@ fn the_limit_of_steps_cannot_be_caught() {
         } else {
             assert_eq!(tight().limited(source), "fuel", "{source}");
         }
-    }
-}
-
-#[test]
-fn the_time_limit_ends_scripts_that_take_few_steps_timed() {
-    for source in [
-        "while true do end",
-        "pcall(function() while true do end end) while true do end",
-        "local s = ('a'):rep(1e6) while true do local t = s .. s end",
-        "local s = ('a'):rep(1e6) while true do s:reverse() end",
-        "local s = ('a'):rep(1e6) while true do s:upper() end",
-        "local s = ('a'):rep(1e6) while true do s:gsub('b', 'c') end",
-        "local s = ('a'):rep(1e6) while true do s:find('^(a*)*b') end",
-        "local s = ('a'):rep(60000) while true do s:find('[' .. ('b'):rep(1000) .. 'a]*[' .. ('b'):rep(1000) .. 'a]*c') end",
-        "local t = table.create(100000, 'x') while true do table.concat(t) end",
-        "local t = table.create(100000, 1) while true do table.insert(t, 1, 0) table.remove(t, 1) end",
-        "local t = table.create(100000, 1) while true do table.sort(t) end",
-        "local t = table.create(100000, 1) while true do table.move(t, 1, 100000, 2) end",
-        "local t = table.create(100000, 1) while true do table.clone(t) end",
-        "local s = ('a,'):rep(100000) while true do s:split(',') end",
-        "while true do ('x'):rep(1e6) end",
-        "local s = kvdb.json.encode(table.create(10000, 1)) while true do kvdb.json.decode(s) end",
-        "local t = table.create(10000, 1) while true do kvdb.json.encode(t) end",
-        "while true do string.format('%99d', 1) end",
-        "local s = ('a'):rep(1e6) while true do utf8.len(s) end",
-        "while true do kvdb.list('') end",
-    ] {
-        let outcome = timed().run(source);
-        assert!(outcome.took < Duration::from_millis(1500), "{source}: {:?}", outcome.took);
-        assert!(
-            matches!(
-                outcome.result,
-                Err(Error::ScriptLimit {
-                    limit: "time" | "memory" | "the reads of a transaction",
-                    ..
-                } | Error::Script { .. })
-            ),
-            "{source}: {:?}",
-            outcome.result
-        );
     }
 }
 
@@ -153,64 +84,12 @@ fn garbage_does_not_count() {
     }
 }
 
-/// With hardly any memory left, collections must not take all the time.
-#[test]
-fn collecting_garbage_takes_limited_time_timed() {
-    let source = "local t = {} for i = 1, 1e9 do t[i % 130000 + 1] = {i} end";
-    let outcome = timed().run(source);
-    assert!(outcome.took < Duration::from_millis(1000), "{:?}", outcome.took);
-    assert!(outcome.result.is_err());
-}
-
 #[test]
 fn a_machine_that_ran_out_of_memory_is_replaced() {
     let mut world = tight();
     world.limited("('x'):rep(1e8)");
     assert_eq!(world.prints("kvdb.print(1)"), "1");
     assert_eq!(world.vm.vms_made(), 2);
-}
-
-#[test]
-fn library_functions_end_in_time_timed() {
-    for source in [
-        "table.move({}, 1, 2^31 - 2, 1)",
-        "local s = ('a'):rep(1e6) s:split(('a'):rep(1000))",
-        "local s = ('a'):rep(1e6) s:gsub('[' .. ('b'):rep(1000) .. 'a]*', '')",
-        "string.format('%99999d', 1)",
-        "table.unpack({}, 1, 1e7)",
-        "string.byte(('x'):rep(1e6), 1, -1)",
-        "local function f() return f() + 1 end f()",
-        "local t = setmetatable({}, {}) getmetatable(t).__index = function(_, k) return t[k] end return t.x",
-        "local function f() pcall(f) error('x') end f()",
-        "string.rep('x', 1, {}) error('end')",
-    ] {
-        let outcome = timed().run(source);
-        assert!(outcome.took < Duration::from_millis(800), "{source}: {:?}", outcome.took);
-        assert!(outcome.result.is_err(), "{source}");
-    }
-    // Our search takes linear time, Luau's quadratic.
-    let plain = "local s = ('a'):rep(2e6) kvdb.print(s:find(('a'):rep(1e6) .. 'b', 1, true))";
-    let outcome = timed().run(plain);
-    assert!(outcome.took < Duration::from_millis(800), "{:?}", outcome.took);
-    outcome.result.unwrap();
-}
-
-#[test]
-fn bytecode_and_the_cache_have_a_maximum_size_heavy() {
-    use crate::script::luau::cache::CACHE_BYTES_MAX;
-    use crate::script::luau::compile::{BYTECODE_BYTES_MAX, check_size};
-    assert!(check_size(vec![0; BYTECODE_BYTES_MAX]).is_ok());
-    let refused = check_size(vec![0; BYTECODE_BYTES_MAX + 1]);
-    assert!(matches!(refused, Err(Error::TooLarge { limit: "a compiled script", .. })));
-    let mut world = world();
-    for i in 0..80 {
-        world
-            .run(&format!("local v = {i} if x then {} end", "f(v) ".repeat(12_000)))
-            .result
-            .unwrap();
-    }
-    assert!(world.vm.cached() < 80, "{}", world.vm.cached());
-    assert!(world.vm.cached_bytes() <= CACHE_BYTES_MAX);
 }
 
 #[test]
@@ -230,22 +109,6 @@ fn the_limits_of_the_transaction_cannot_be_caught() {
     assert_eq!(world().limited(large), "the writes of a transaction");
     let reads = "pcall(function() for i = 1, 300000 do kvdb.get('k') end end)";
     assert_eq!(world().limited(reads), "the reads of a transaction");
-}
-
-#[test]
-fn json_has_a_maximum_depth_and_size_timed() {
-    let deep = "local v, e = kvdb.json.decode(('['):rep(100000)) kvdb.print(v, e)";
-    assert_eq!(world().prints(deep), "nilmore than 100 levels at line 1 column 101");
-    let cyclic = "local t = {} t.t = t kvdb.print(kvdb.json.encode(t))";
-    assert_eq!(world().prints(cyclic), "nilmore than 100 levels");
-    let wide = "local t = {1} for i = 1, 60 do t = {t, t} end kvdb.print(kvdb.json.encode(t))";
-    let outcome = timed().run(wide);
-    assert!(outcome.took < Duration::from_millis(1500), "{:?}", outcome.took);
-    match outcome.result {
-        Ok(response) => assert!(response.body.starts_with(b"nil")),
-        Err(error) => assert!(matches!(error, Error::ScriptLimit { .. })),
-    }
-    assert_eq!(tight().limited("kvdb.json.decode('[' .. ('[],'):rep(200000) .. '1]')"), "memory");
 }
 
 #[test]
@@ -330,5 +193,156 @@ fn damaged_data_ends_the_script_with_its_own_error() {
         let Report { txn, result, .. } = world.vm.run(&call, txn, watch);
         assert_eq!(result, Err(error));
         assert!(txn.finish().writes.is_empty());
+    }
+}
+
+mod ci {
+    use super::*;
+
+    #[test]
+    fn endless_loops_end_at_the_limit_of_steps() {
+        for source in [
+            "while true do end",
+            "repeat until false",
+            "for i = 1, math.huge do end",
+            "local function f() return f() end while true do pcall(f) end",
+            "local t = setmetatable({}, {__index = function(t, k) return t[k + 1] end}) while true do pcall(function() return t[1] end) end",
+            "for _ in function() return 1 end do end",
+            "while true do pcall(function() end) end",
+            "while true do pcall(error) end",
+            "while true do xpcall(error, function() error() end) end",
+            "while true do coroutine.wrap(function() coroutine.yield() end)() end",
+            "local function f() coroutine.wrap(f)() end while true do pcall(f) end",
+            "local s = ('a'):rep(30) s:find(('a?'):rep(30) .. s .. 'b')",
+            "(('x'):rep(50000)):find('.-.-.-b')",
+            "while true do kvdb.get('a') end",
+            "while true do kvdb.json.encode({1,2,3}) end",
+            "while true do math.random() end",
+        ] {
+            let outcome =
+                World::new(Limits { fuel: 40_000, time_ms: 60_000, ..limits() }).run(source);
+            assert!(
+                matches!(outcome.result, Err(Error::ScriptLimit { limit: "fuel", .. })),
+                "{source}: {:?}",
+                outcome.result
+            );
+        }
+    }
+
+    #[test]
+    fn bytecode_and_the_cache_have_a_maximum_size() {
+        use crate::script::luau::cache::CACHE_BYTES_MAX;
+        use crate::script::luau::compile::{BYTECODE_BYTES_MAX, check_size};
+        assert!(check_size(vec![0; BYTECODE_BYTES_MAX]).is_ok());
+        let refused = check_size(vec![0; BYTECODE_BYTES_MAX + 1]);
+        assert!(matches!(refused, Err(Error::TooLarge { limit: "a compiled script", .. })));
+        let mut world = world();
+        for i in 0..80 {
+            world
+                .run(&format!("local v = {i} if x then {} end", "f(v) ".repeat(12_000)))
+                .result
+                .unwrap();
+        }
+        assert!(world.vm.cached() < 80, "{}", world.vm.cached());
+        assert!(world.vm.cached_bytes() <= CACHE_BYTES_MAX);
+    }
+
+    mod alone {
+        use super::*;
+
+        #[test]
+        fn the_time_limit_ends_scripts_that_take_few_steps() {
+            for source in [
+                "while true do end",
+                "pcall(function() while true do end end) while true do end",
+                "local s = ('a'):rep(1e6) while true do local t = s .. s end",
+                "local s = ('a'):rep(1e6) while true do s:reverse() end",
+                "local s = ('a'):rep(1e6) while true do s:upper() end",
+                "local s = ('a'):rep(1e6) while true do s:gsub('b', 'c') end",
+                "local s = ('a'):rep(1e6) while true do s:find('^(a*)*b') end",
+                "local s = ('a'):rep(60000) while true do s:find('[' .. ('b'):rep(1000) .. 'a]*[' .. ('b'):rep(1000) .. 'a]*c') end",
+                "local t = table.create(100000, 'x') while true do table.concat(t) end",
+                "local t = table.create(100000, 1) while true do table.insert(t, 1, 0) table.remove(t, 1) end",
+                "local t = table.create(100000, 1) while true do table.sort(t) end",
+                "local t = table.create(100000, 1) while true do table.move(t, 1, 100000, 2) end",
+                "local t = table.create(100000, 1) while true do table.clone(t) end",
+                "local s = ('a,'):rep(100000) while true do s:split(',') end",
+                "while true do ('x'):rep(1e6) end",
+                "local s = kvdb.json.encode(table.create(10000, 1)) while true do kvdb.json.decode(s) end",
+                "local t = table.create(10000, 1) while true do kvdb.json.encode(t) end",
+                "while true do string.format('%99d', 1) end",
+                "local s = ('a'):rep(1e6) while true do utf8.len(s) end",
+                "while true do kvdb.list('') end",
+            ] {
+                let outcome = timed().run(source);
+                assert!(outcome.took < Duration::from_millis(1500), "{source}: {:?}", outcome.took);
+                assert!(
+                    matches!(
+                        outcome.result,
+                        Err(Error::ScriptLimit {
+                            limit: "time" | "memory" | "the reads of a transaction",
+                            ..
+                        } | Error::Script { .. })
+                    ),
+                    "{source}: {:?}",
+                    outcome.result
+                );
+            }
+        }
+
+        /// With hardly any memory left, collections must not take all the time.
+        #[test]
+        fn collecting_garbage_takes_limited_time() {
+            let source = "local t = {} for i = 1, 1e9 do t[i % 130000 + 1] = {i} end";
+            let outcome = timed().run(source);
+            assert!(outcome.took < Duration::from_millis(1000), "{:?}", outcome.took);
+            assert!(outcome.result.is_err());
+        }
+
+        #[test]
+        fn library_functions_end_in_time() {
+            for source in [
+                "table.move({}, 1, 2^31 - 2, 1)",
+                "local s = ('a'):rep(1e6) s:split(('a'):rep(1000))",
+                "local s = ('a'):rep(1e6) s:gsub('[' .. ('b'):rep(1000) .. 'a]*', '')",
+                "string.format('%99999d', 1)",
+                "table.unpack({}, 1, 1e7)",
+                "string.byte(('x'):rep(1e6), 1, -1)",
+                "local function f() return f() + 1 end f()",
+                "local t = setmetatable({}, {}) getmetatable(t).__index = function(_, k) return t[k] end return t.x",
+                "local function f() pcall(f) error('x') end f()",
+                "string.rep('x', 1, {}) error('end')",
+            ] {
+                let outcome = timed().run(source);
+                assert!(outcome.took < Duration::from_millis(800), "{source}: {:?}", outcome.took);
+                assert!(outcome.result.is_err(), "{source}");
+            }
+            // Our search takes linear time, Luau's quadratic.
+            let plain =
+                "local s = ('a'):rep(2e6) kvdb.print(s:find(('a'):rep(1e6) .. 'b', 1, true))";
+            let outcome = timed().run(plain);
+            assert!(outcome.took < Duration::from_millis(800), "{:?}", outcome.took);
+            outcome.result.unwrap();
+        }
+
+        #[test]
+        fn json_has_a_maximum_depth_and_size() {
+            let deep = "local v, e = kvdb.json.decode(('['):rep(100000)) kvdb.print(v, e)";
+            assert_eq!(world().prints(deep), "nilmore than 100 levels at line 1 column 101");
+            let cyclic = "local t = {} t.t = t kvdb.print(kvdb.json.encode(t))";
+            assert_eq!(world().prints(cyclic), "nilmore than 100 levels");
+            let wide =
+                "local t = {1} for i = 1, 60 do t = {t, t} end kvdb.print(kvdb.json.encode(t))";
+            let outcome = timed().run(wide);
+            assert!(outcome.took < Duration::from_millis(1500), "{:?}", outcome.took);
+            match outcome.result {
+                Ok(response) => assert!(response.body.starts_with(b"nil")),
+                Err(error) => assert!(matches!(error, Error::ScriptLimit { .. })),
+            }
+            assert_eq!(
+                tight().limited("kvdb.json.decode('[' .. ('[],'):rep(200000) .. '1]')"),
+                "memory"
+            );
+        }
     }
 }

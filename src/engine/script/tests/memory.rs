@@ -93,39 +93,6 @@ fn is_memory_limit(outcome: &Outcome) -> bool {
 }
 
 #[test]
-fn fuzz_a_script_meets_the_limit_or_is_unaffected_by_it_heavy() {
-    let (runs, limited) = (Cell::new(0), Cell::new(0));
-    fuzz(30, (scripts(), vec(0..1000usize, POSITIONS)), |(source, positions)| {
-        let free = limited_to(1 << 30).run(&source);
-        let expected = golden(&free);
-        prop_assert!(
-            free.result.is_ok() || free.handoff.is_some() || expected.contains(": failed "),
-            "{expected}"
-        );
-        for position in positions {
-            let bytes = 1 + free.cost.memory_bytes * position / 1000;
-            let mut world = limited_to(bytes);
-            // The second run has the VM, or its replacement, as the first one left it.
-            for _ in 0..2 {
-                let outcome = world.run(&source);
-                runs.set(runs.get() + 1);
-                if is_memory_limit(&outcome) {
-                    limited.set(limited.get() + 1);
-                    prop_assert!(outcome.rows.is_empty(), "writes with {bytes} bytes");
-                } else {
-                    prop_assert_eq!(&golden(&outcome), &expected, "with {} bytes", bytes);
-                }
-            }
-            if bytes > 128 << 10 {
-                prop_assert_eq!(world.prints("kvdb.print(kvdb.get('k'), kept or nil)"), "vnil");
-            }
-        }
-        Ok(())
-    });
-    assert!(limited.get() * 4 > runs.get(), "{limited:?} of {runs:?} runs met the limit");
-}
-
-#[test]
 fn the_fragments_call_every_function_of_kvdb() {
     let names = world().prints(
         "local function list(name, value)
@@ -187,16 +154,6 @@ fn closing_a_coroutine_returns_its_error() {
         kvdb.say(select(2, coroutine.close(co)):match('bad argument'))
         kvdb.say((pcall(coroutine.close, coroutine.running())), (pcall(coroutine.close, 1)))";
     assert_eq!(world().prints(source), "falseno\ntrue1\nbad argument\nfalsefalse\n");
-}
-
-#[test]
-fn host_functions_survive_running_out_of_references_heavy() {
-    run_out_of_references(1 << 16);
-}
-
-#[test]
-fn host_functions_survive_running_out_of_references_at_many_limits_nightly() {
-    run_out_of_references(1 << 13);
 }
 
 /// Each argument takes one of mlua's reference slots, so some call finds none left for its own use.
@@ -269,5 +226,56 @@ fn garbage_of_the_same_size_in_each_iteration_is_collected() {
             "local doc, n = string.rep('x', {tenths}e5), 0 for i = 1, 9 do n += #(doc .. i) end kvdb.print(n)"
         );
         assert_eq!(world.prints(&source), (9 * (tenths * 100_000 + 1)).to_string());
+    }
+}
+
+mod ci {
+    use super::*;
+
+    #[test]
+    fn fuzz_a_script_meets_the_limit_or_is_unaffected_by_it() {
+        let (runs, limited) = (Cell::new(0), Cell::new(0));
+        fuzz(30, (scripts(), vec(0..1000usize, POSITIONS)), |(source, positions)| {
+            let free = limited_to(1 << 30).run(&source);
+            let expected = golden(&free);
+            prop_assert!(
+                free.result.is_ok() || free.handoff.is_some() || expected.contains(": failed "),
+                "{expected}"
+            );
+            for position in positions {
+                let bytes = 1 + free.cost.memory_bytes * position / 1000;
+                let mut world = limited_to(bytes);
+                // The second run has the VM, or its replacement, as the first one left it.
+                for _ in 0..2 {
+                    let outcome = world.run(&source);
+                    runs.set(runs.get() + 1);
+                    if is_memory_limit(&outcome) {
+                        limited.set(limited.get() + 1);
+                        prop_assert!(outcome.rows.is_empty(), "writes with {bytes} bytes");
+                    } else {
+                        prop_assert_eq!(&golden(&outcome), &expected, "with {} bytes", bytes);
+                    }
+                }
+                if bytes > 128 << 10 {
+                    prop_assert_eq!(world.prints("kvdb.print(kvdb.get('k'), kept or nil)"), "vnil");
+                }
+            }
+            Ok(())
+        });
+        assert!(limited.get() * 4 > runs.get(), "{limited:?} of {runs:?} runs met the limit");
+    }
+
+    #[test]
+    fn host_functions_survive_running_out_of_references() {
+        run_out_of_references(1 << 16);
+    }
+}
+
+mod nightly {
+    use super::*;
+
+    #[test]
+    fn host_functions_survive_running_out_of_references_at_many_limits() {
+        run_out_of_references(1 << 13);
     }
 }

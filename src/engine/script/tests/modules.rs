@@ -184,29 +184,6 @@ fn a_coroutine_catches_errors_through_the_sandbox_too() {
 }
 
 #[test]
-fn limits_cannot_be_caught_around_a_module_heavy() {
-    for (source, limit) in [
-        ("while true do end", "fuel"),
-        ("pcall(function() while true do end end) kvdb.set('a', 'b')", "fuel"),
-        ("('x'):rep(1e8)", "memory"),
-        ("pcall(string.rep, 'x', 1e8) return 1", "memory"),
-        ("local t = {} while true do t[#t + 1] = {} end", "memory"),
-        ("while true do kvdb.print(('x'):rep(1e5)) end", "output of a script"),
-        ("while true do pcall(require, 'none') end", "the reads of a transaction"),
-        ("for i = 1, 60000 do kvdb.set('k' .. i, '') end", "the writes of a transaction"),
-    ] {
-        let caught = "kvdb.set('a', 'b') pcall(require, 'm') kvdb.set('b', 'c')";
-        let within = Limits { memory_bytes: 8 << 20, ..limits() };
-        let mut world = World::new(within).script("m", source);
-        assert_eq!(world.limited(caught), limit, "{source}");
-        assert_eq!(world.prints("kvdb.print(1)"), "1", "{source}");
-    }
-    let mut timed = World::new(Limits { fuel: u64::MAX, time_ms: 200, ..limits() })
-        .script("m", "while true do end");
-    assert_eq!(timed.limited("pcall(require, 'm')"), "time");
-}
-
-#[test]
 fn a_module_can_end_the_call() {
     let mut world =
         world().script("exit", "kvdb.exit(202)").script("abort", "kvdb.abort(409, 'no')");
@@ -254,4 +231,31 @@ fn a_module_is_read_in_the_transaction_of_the_call() {
     assert_eq!(world.prints("kvdb.print(require('m'))"), "old");
     let mut world = world.script("m", "return 'new'");
     assert_eq!(world.prints("kvdb.print(require('m'))"), "new");
+}
+
+mod ci {
+    use super::*;
+
+    #[test]
+    fn limits_cannot_be_caught_around_a_module() {
+        for (source, limit) in [
+            ("while true do end", "fuel"),
+            ("pcall(function() while true do end end) kvdb.set('a', 'b')", "fuel"),
+            ("('x'):rep(1e8)", "memory"),
+            ("pcall(string.rep, 'x', 1e8) return 1", "memory"),
+            ("local t = {} while true do t[#t + 1] = {} end", "memory"),
+            ("while true do kvdb.print(('x'):rep(1e5)) end", "output of a script"),
+            ("while true do pcall(require, 'none') end", "the reads of a transaction"),
+            ("for i = 1, 60000 do kvdb.set('k' .. i, '') end", "the writes of a transaction"),
+        ] {
+            let caught = "kvdb.set('a', 'b') pcall(require, 'm') kvdb.set('b', 'c')";
+            let within = Limits { memory_bytes: 8 << 20, ..limits() };
+            let mut world = World::new(within).script("m", source);
+            assert_eq!(world.limited(caught), limit, "{source}");
+            assert_eq!(world.prints("kvdb.print(1)"), "1", "{source}");
+        }
+        let mut timed = World::new(Limits { fuel: u64::MAX, time_ms: 200, ..limits() })
+            .script("m", "while true do end");
+        assert_eq!(timed.limited("pcall(require, 'm')"), "time");
+    }
 }

@@ -90,28 +90,6 @@ fn a_slow_host_function_after_a_long_loop_is_listed() {
 }
 
 #[test]
-fn a_long_call_looks_up_its_line_only_now_and_then_heavy() {
-    const TURNS: u64 = 100_000;
-    for (setup, statement) in [
-        ("", "math.random(10)"),
-        ("", "os.time()"),
-        ("", "local _ = kvdb.status"),
-        ("", "kvdb.get('k')"),
-        ("", "kvdb.set('k', 1)"),
-        ("large = table.create(200000, 0)", "for _ = 1, 4 do end"),
-    ] {
-        let source = format!("{setup} for _ = 1, {TURNS} do {statement} end");
-        let mut world = World::new(Limits { fuel: 8 * TURNS, ..limits() });
-        LOOKUPS.set(0);
-        world.prints(&source);
-        let (in_call, _) = (LOOKUPS.take(), profile(&mut world, &source));
-        for lookups in [in_call, LOOKUPS.take()] {
-            assert!((1..TURNS / 2).contains(&lookups), "{lookups} lookups in `{source}`");
-        }
-    }
-}
-
-#[test]
 fn a_long_loop_shares_its_steps_fairly_and_keeps_reads_and_writes_on_their_lines() {
     let source = "for _ = 1, 30000 do\ntable.create(1)\nkvdb.get('k')\nkvdb.set('k', 1)\nend";
     let lines = profile(&mut world(), source);
@@ -148,4 +126,30 @@ fn a_short_attempt_is_not_profiled_near_its_low_limit() {
         !report.lines.is_empty()
     });
     assert_eq!(is_profiled, [true, false]);
+}
+
+mod ci {
+    use super::*;
+
+    #[test]
+    fn a_long_call_looks_up_its_line_only_now_and_then() {
+        const TURNS: u64 = 100_000;
+        for (setup, statement) in [
+            ("", "math.random(10)"),
+            ("", "os.time()"),
+            ("", "local _ = kvdb.status"),
+            ("", "kvdb.get('k')"),
+            ("", "kvdb.set('k', 1)"),
+            ("large = table.create(200000, 0)", "for _ = 1, 4 do end"),
+        ] {
+            let source = format!("{setup} for _ = 1, {TURNS} do {statement} end");
+            let mut world = World::new(Limits { fuel: 8 * TURNS, ..limits() });
+            LOOKUPS.set(0);
+            world.prints(&source);
+            let (in_call, _) = (LOOKUPS.take(), profile(&mut world, &source));
+            for lookups in [in_call, LOOKUPS.take()] {
+                assert!((1..TURNS / 2).contains(&lookups), "{lookups} lookups in `{source}`");
+            }
+        }
+    }
 }

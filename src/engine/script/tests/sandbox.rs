@@ -393,58 +393,6 @@ fn nested_source_does_not_overflow_the_stack() {
     assert!(matches!(crate::script::check(&name, &too_large), Err(Error::TooLarge { .. })));
 }
 
-/// Library functions accept `"1"` for 1 and any float for an integer. Our checks before them must do the
-/// same.
-#[test]
-fn converted_arguments_get_around_no_check_timed() {
-    for source in [
-        "table.move({}, '1', '30000000', 2)",
-        "table.move({}, 1, '3e7', 2)",
-        "table.move({}, 0/0, -2, 1)",
-        "table.move({}, -1/0, 1, 1)",
-        "table.move({}, 1, 2^33, 1)",
-        "table.move({}, 1.5, 3, 1)",
-        "table.move({}, 1, 2, 0/0)",
-        "('x'):rep('3e9')",
-        "table.create('3e8', 1)",
-        "table.unpack({}, '1', '30000000')",
-        "unpack({}, -2^31, 2^31 - 1)",
-        "table.concat({}, '', '1', '30000000')",
-        "string.format('%999d', 1)",
-        "select(-1)",
-        "utf8.codepoint(('a'):rep(2e6), '1', '2000000')",
-    ] {
-        let outcome = world().run(source);
-        assert!(outcome.took < Duration::from_millis(400), "{source}: {:?}", outcome.took);
-        assert!(outcome.result.is_err(), "{source}");
-    }
-    let lowest = "kvdb.print(#table.move({}, -2^31, -2^31, 1))";
-    assert_eq!(world().prints(lowest), "0");
-    let moved = "kvdb.print(table.concat(table.move({1,2,3}, '2', 3, '1'), ','))";
-    assert_eq!(world().prints(moved), "2,3,3");
-    let found = "local s = ('a'):rep(70000) kvdb.print(s:find('aa', '100', true))";
-    assert_eq!(world().prints(found), "100101");
-}
-
-#[test]
-fn a_sort_can_always_be_interrupted_timed() {
-    for source in [
-        "table.sort(table.create(1900000, 0), bit32.btest)",
-        "table.sort(table.create(1900000, 0), rawequal)",
-        "local t = {} for i = 1, 4000 do t[i] = ('x'):rep(1e6) break end
-         local s = ('x'):rep(1e6) for i = 1, 4000 do t[i] = if i % 2 == 0 then s .. 'a' else t[1] end
-         local a, b = s .. 'a', s .. 'b' for i = 1, 4000 do t[i] = if i % 3 == 0 then a else b end
-         while true do table.sort(t) end",
-    ] {
-        let mut world = World::new(Limits { fuel: u64::MAX, time_ms: 200, ..limits() });
-        let outcome = world.run(source);
-        assert!(outcome.took < Duration::from_millis(800), "{source}: {:?}", outcome.took);
-    }
-    let sorted = "local t = {} for i = 1, 40 do t[i] = tostring(99 - i) end table.sort(t)
-        kvdb.print(t[1], t[40], ' ') table.sort(t, function(a, b) return a > b end) kvdb.print(t[1])";
-    assert_eq!(world().prints(sorted), "5998 98");
-}
-
 #[test]
 fn a_number_can_be_a_string_argument() {
     for (source, printed) in [
@@ -523,4 +471,64 @@ fn tonumber_agrees_with_the_conversion_of_arithmetic() {
     end
     kvdb.print(tonumber("10", 2), tonumber(nil), tonumber(7), (pcall(tonumber)))"#;
     assert_eq!(world().prints(source), "2nil7false");
+}
+
+mod ci {
+    use super::*;
+
+    mod alone {
+        use super::*;
+
+        /// Library functions accept `"1"` for 1 and any float for an integer. Our checks before them must do the
+        /// same.
+        #[test]
+        fn converted_arguments_get_around_no_check() {
+            for source in [
+                "table.move({}, '1', '30000000', 2)",
+                "table.move({}, 1, '3e7', 2)",
+                "table.move({}, 0/0, -2, 1)",
+                "table.move({}, -1/0, 1, 1)",
+                "table.move({}, 1, 2^33, 1)",
+                "table.move({}, 1.5, 3, 1)",
+                "table.move({}, 1, 2, 0/0)",
+                "('x'):rep('3e9')",
+                "table.create('3e8', 1)",
+                "table.unpack({}, '1', '30000000')",
+                "unpack({}, -2^31, 2^31 - 1)",
+                "table.concat({}, '', '1', '30000000')",
+                "string.format('%999d', 1)",
+                "select(-1)",
+                "utf8.codepoint(('a'):rep(2e6), '1', '2000000')",
+            ] {
+                let outcome = world().run(source);
+                assert!(outcome.took < Duration::from_millis(400), "{source}: {:?}", outcome.took);
+                assert!(outcome.result.is_err(), "{source}");
+            }
+            let lowest = "kvdb.print(#table.move({}, -2^31, -2^31, 1))";
+            assert_eq!(world().prints(lowest), "0");
+            let moved = "kvdb.print(table.concat(table.move({1,2,3}, '2', 3, '1'), ','))";
+            assert_eq!(world().prints(moved), "2,3,3");
+            let found = "local s = ('a'):rep(70000) kvdb.print(s:find('aa', '100', true))";
+            assert_eq!(world().prints(found), "100101");
+        }
+
+        #[test]
+        fn a_sort_can_always_be_interrupted() {
+            for source in [
+                "table.sort(table.create(1900000, 0), bit32.btest)",
+                "table.sort(table.create(1900000, 0), rawequal)",
+                "local t = {} for i = 1, 4000 do t[i] = ('x'):rep(1e6) break end
+         local s = ('x'):rep(1e6) for i = 1, 4000 do t[i] = if i % 2 == 0 then s .. 'a' else t[1] end
+         local a, b = s .. 'a', s .. 'b' for i = 1, 4000 do t[i] = if i % 3 == 0 then a else b end
+         while true do table.sort(t) end",
+            ] {
+                let mut world = World::new(Limits { fuel: u64::MAX, time_ms: 200, ..limits() });
+                let outcome = world.run(source);
+                assert!(outcome.took < Duration::from_millis(800), "{source}: {:?}", outcome.took);
+            }
+            let sorted = "local t = {} for i = 1, 40 do t[i] = tostring(99 - i) end table.sort(t)
+        kvdb.print(t[1], t[40], ' ') table.sort(t, function(a, b) return a > b end) kvdb.print(t[1])";
+            assert_eq!(world().prints(sorted), "5998 98");
+        }
+    }
 }

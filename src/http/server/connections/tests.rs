@@ -94,24 +94,6 @@ async fn garbage_and_silent_clients_do_not_stop_the_accept_loop() {
 }
 
 #[tokio::test]
-async fn running_requests_are_answered_at_shutdown_timed() {
-    let slow = async |_, _| {
-        tokio::time::sleep(Duration::from_millis(300)).await;
-        Response::new("late".into())
-    };
-    let (addr, stop, served) = start(slow).await;
-    let idle = TcpStream::connect(addr).await.unwrap();
-    let head =
-        tokio::spawn(async move { exchange(addr, "GET / HTTP/1.1\r\nhost: x\r\n\r\n").await });
-    tokio::time::sleep(Duration::from_millis(100)).await;
-    stop.send(()).unwrap();
-    assert!(head.await.unwrap().ends_with("late"));
-    tokio::time::timeout(Duration::from_secs(2), served).await.unwrap().unwrap();
-    assert!(TcpStream::connect(addr).await.is_err());
-    drop(idle);
-}
-
-#[tokio::test]
 async fn connections_in_the_backlog_are_served_at_shutdown() {
     use std::io::{Read, Write};
 
@@ -129,34 +111,6 @@ async fn connections_in_the_backlog_are_served_at_shutdown() {
         client.read_to_string(&mut response).unwrap();
         assert!(response.ends_with("/b 127.0.0.1"), "{response}");
     }
-}
-
-#[tokio::test]
-async fn a_tls_handshake_is_finished_at_shutdown_timed() {
-    let dir = tempfile::tempdir().unwrap();
-    let path = |name: &str| dir.path().join(name);
-    let ca = Authority::create(1).unwrap();
-    std::fs::write(path("ca.pem"), ca.cert).unwrap();
-    std::fs::write(path("ca.key"), ca.key).unwrap();
-    let ca = Authority::open(&path("ca.pem"), &path("ca.key")).unwrap();
-    let node = ca.issue_node(1, &["127.0.0.1".to_owned()], 1).unwrap();
-    std::fs::write(path("node.pem"), node.cert).unwrap();
-    std::fs::write(path("node.key"), node.key).unwrap();
-    let files = Files { cert: path("node.pem"), key: path("node.key"), ca: None };
-    let keys = Keys::for_clients(files, false).unwrap();
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-    let limits = Limits::new(1024, 0);
-    let served = tokio::spawn(serve_within(limits, listener, Some(keys), echo, async {}));
-    tokio::time::sleep(Duration::from_millis(100)).await;
-    let trusting = ClientFiles { ca: Some(path("ca.pem")), ..Default::default() };
-    let config = ClientTls::load(&trusting).unwrap().config(&[b"http/1.1"]).unwrap();
-    let mut client = tls::connect(config, "127.0.0.1", client).await.unwrap();
-    client.write_all(b"GET /b HTTP/1.0\r\n\r\n").await.unwrap();
-    let mut response = String::new();
-    client.read_to_string(&mut response).await.unwrap();
-    assert!(response.ends_with("/b 127.0.0.1"), "{response}");
-    served.await.unwrap();
 }
 
 #[tokio::test]
@@ -203,25 +157,82 @@ fn http2_frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
     [&[0, 0, length, kind, flags, 0, 0, 0, stream], payload].concat()
 }
 
-/// Its window for each answer has no bytes.
-#[tokio::test]
-async fn an_http2_client_that_takes_nothing_is_cut_off_timed() {
-    let time = Duration::from_millis(300);
-    let limits = Limits { unsent_time: time, finish_time: time, ..Limits::new(1024, 0) };
-    let (addr, _stop, _) = start_within(limits, echo).await;
-    let mut client = TcpStream::connect(addr).await.unwrap();
-    let settings = http2_frame(4, 0, 0, &[0, 4, 0, 0, 0, 0]);
-    // GET, http, the path `/`, and the host `x`.
-    let request = http2_frame(1, 5, 1, &[0x82, 0x86, 0x84, 0x41, 1, b'x']);
-    let begin = [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".as_slice(), &settings, &request].concat();
-    client.write_all(&begin).await.unwrap();
-    let ended = tokio::time::timeout(10 * time, client.read_to_end(&mut Vec::new())).await;
-    assert!(ended.is_ok(), "the connection lasts");
-}
-
 #[test]
 fn only_failures_of_this_node_pause_the_accept_loop() {
     assert!(is_clients_fault(&std::io::ErrorKind::ConnectionAborted.into()));
     // EMFILE: too many open files.
     assert!(!is_clients_fault(&std::io::Error::from_raw_os_error(24)));
+}
+
+mod ci {
+    use super::*;
+
+    mod alone {
+        use super::*;
+
+        #[tokio::test]
+        async fn running_requests_are_answered_at_shutdown() {
+            let slow = async |_, _| {
+                tokio::time::sleep(Duration::from_millis(300)).await;
+                Response::new("late".into())
+            };
+            let (addr, stop, served) = start(slow).await;
+            let idle = TcpStream::connect(addr).await.unwrap();
+            let head =
+                tokio::spawn(
+                    async move { exchange(addr, "GET / HTTP/1.1\r\nhost: x\r\n\r\n").await },
+                );
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            stop.send(()).unwrap();
+            assert!(head.await.unwrap().ends_with("late"));
+            tokio::time::timeout(Duration::from_secs(2), served).await.unwrap().unwrap();
+            assert!(TcpStream::connect(addr).await.is_err());
+            drop(idle);
+        }
+
+        #[tokio::test]
+        async fn a_tls_handshake_is_finished_at_shutdown() {
+            let dir = tempfile::tempdir().unwrap();
+            let path = |name: &str| dir.path().join(name);
+            let ca = Authority::create(1).unwrap();
+            std::fs::write(path("ca.pem"), ca.cert).unwrap();
+            std::fs::write(path("ca.key"), ca.key).unwrap();
+            let ca = Authority::open(&path("ca.pem"), &path("ca.key")).unwrap();
+            let node = ca.issue_node(1, &["127.0.0.1".to_owned()], 1).unwrap();
+            std::fs::write(path("node.pem"), node.cert).unwrap();
+            std::fs::write(path("node.key"), node.key).unwrap();
+            let files = Files { cert: path("node.pem"), key: path("node.key"), ca: None };
+            let keys = Keys::for_clients(files, false).unwrap();
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+            let limits = Limits::new(1024, 0);
+            let served = tokio::spawn(serve_within(limits, listener, Some(keys), echo, async {}));
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            let trusting = ClientFiles { ca: Some(path("ca.pem")), ..Default::default() };
+            let config = ClientTls::load(&trusting).unwrap().config(&[b"http/1.1"]).unwrap();
+            let mut client = tls::connect(config, "127.0.0.1", client).await.unwrap();
+            client.write_all(b"GET /b HTTP/1.0\r\n\r\n").await.unwrap();
+            let mut response = String::new();
+            client.read_to_string(&mut response).await.unwrap();
+            assert!(response.ends_with("/b 127.0.0.1"), "{response}");
+            served.await.unwrap();
+        }
+
+        /// Its window for each answer has no bytes.
+        #[tokio::test]
+        async fn an_http2_client_that_takes_nothing_is_cut_off() {
+            let time = Duration::from_millis(300);
+            let limits = Limits { unsent_time: time, finish_time: time, ..Limits::new(1024, 0) };
+            let (addr, _stop, _) = start_within(limits, echo).await;
+            let mut client = TcpStream::connect(addr).await.unwrap();
+            let settings = http2_frame(4, 0, 0, &[0, 4, 0, 0, 0, 0]);
+            // GET, http, the path `/`, and the host `x`.
+            let request = http2_frame(1, 5, 1, &[0x82, 0x86, 0x84, 0x41, 1, b'x']);
+            let begin =
+                [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".as_slice(), &settings, &request].concat();
+            client.write_all(&begin).await.unwrap();
+            let ended = tokio::time::timeout(10 * time, client.read_to_end(&mut Vec::new())).await;
+            assert!(ended.is_ok(), "the connection lasts");
+        }
+    }
 }

@@ -117,21 +117,29 @@ mod tests {
 
     const TIME: Duration = Duration::from_millis(30);
 
-    #[tokio::test]
-    async fn a_piece_that_is_kept_is_noticed_timed() {
-        let unsent = Unsent::default();
-        let text = vec![b'x'; 2 * PIECE_BYTES + 1];
-        let mut body = unsent.watch(Response::new(Body::from(text.clone()))).into_body();
-        assert_eq!(http_body::Body::size_hint(&body).exact(), Some(text.len() as u64));
-        let stalled = || tokio::time::timeout(10 * TIME, unsent.stalled(TIME));
-        let mut sent = Vec::new();
-        while let Some(frame) = body.frame().await {
-            let piece = frame.unwrap().into_data().unwrap();
-            sent.extend_from_slice(&piece);
-            assert!(stalled().await.is_ok(), "it is kept");
-            drop(piece);
-            assert!(stalled().await.is_err());
+    mod ci {
+        use super::*;
+
+        mod alone {
+            use super::*;
+
+            #[tokio::test]
+            async fn a_piece_that_is_kept_is_noticed() {
+                let unsent = Unsent::default();
+                let text = vec![b'x'; 2 * PIECE_BYTES + 1];
+                let mut body = unsent.watch(Response::new(Body::from(text.clone()))).into_body();
+                assert_eq!(http_body::Body::size_hint(&body).exact(), Some(text.len() as u64));
+                let stalled = || tokio::time::timeout(10 * TIME, unsent.stalled(TIME));
+                let mut sent = Vec::new();
+                while let Some(frame) = body.frame().await {
+                    let piece = frame.unwrap().into_data().unwrap();
+                    sent.extend_from_slice(&piece);
+                    assert!(stalled().await.is_ok(), "it is kept");
+                    drop(piece);
+                    assert!(stalled().await.is_err());
+                }
+                assert_eq!(sent, text);
+            }
         }
-        assert_eq!(sent, text);
     }
 }

@@ -237,30 +237,6 @@ fn callers_whose_timeout_just_suffices_recover_from_any_disturbance_that_ends() 
 }
 
 #[test]
-fn most_of_the_capacity_stays_useful_under_overload_heavy() {
-    for (cost, timeout) in [(30, 1000), (30, 300), (30, 5000), (300, 1000), (1500, 5000)] {
-        for tenths in [12, 20, 30, 50] {
-            let load = stream(cost * 10 / tenths, cost, timeout);
-            let hasty =
-                Callers { timeout: (timeout / 5).max(2 * cost), every: load.every * 2, ..load };
-            let batch = Callers { class: Class::Line(1), ..patient(100, cost) };
-            for kinds in [
-                vec![load],
-                vec![Callers { attempts: 3, ..load }],
-                vec![load, patient(2, cost)],
-                vec![load, hasty],
-                vec![load, batch],
-            ] {
-                let run = simulate(&kinds, (3000, 4000));
-                // Each alarm wastes about one call, which is much if it takes a third of the timeout.
-                let least = if cost * 10 > timeout { 0.6 } else { 0.89 };
-                assert!(run.useful() > least, "{:.2}: {kinds:?}", run.useful());
-            }
-        }
-    }
-}
-
-#[test]
 fn a_lasting_overload_is_rejected_quickly_and_ends_with_its_callers() {
     let overload = Callers { period: (0, 20_000), ..stream(10, 30, 1000) };
     let run =
@@ -291,4 +267,32 @@ fn batches_keep_their_order_and_share_the_time_with_everybody() {
     assert!((1..4).all(|kind| run.longest_wait(kind) < 200));
     let run = simulate(&[batch(1, 1024), renewals, patient(200, 25)], NO_PAUSE);
     assert!(run.of(0).filter(|call| call.end.is_some()).count() > 750 && run.longest_wait(1) < 100);
+}
+
+mod ci {
+    use super::*;
+
+    #[test]
+    fn most_of_the_capacity_stays_useful_under_overload() {
+        for (cost, timeout) in [(30, 1000), (30, 300), (30, 5000), (300, 1000), (1500, 5000)] {
+            for tenths in [12, 20, 30, 50] {
+                let load = stream(cost * 10 / tenths, cost, timeout);
+                let hasty =
+                    Callers { timeout: (timeout / 5).max(2 * cost), every: load.every * 2, ..load };
+                let batch = Callers { class: Class::Line(1), ..patient(100, cost) };
+                for kinds in [
+                    vec![load],
+                    vec![Callers { attempts: 3, ..load }],
+                    vec![load, patient(2, cost)],
+                    vec![load, hasty],
+                    vec![load, batch],
+                ] {
+                    let run = simulate(&kinds, (3000, 4000));
+                    // Each alarm wastes about one call, which is much if it takes a third of the timeout.
+                    let least = if cost * 10 > timeout { 0.6 } else { 0.89 };
+                    assert!(run.useful() > least, "{:.2}: {kinds:?}", run.useful());
+                }
+            }
+        }
+    }
 }

@@ -109,21 +109,32 @@ async fn least(node: &Node, bucket: &BucketName) -> Duration {
     least
 }
 
-/// A script that yielded always would wait for a slice of somebody else's after each tenth of a millisecond of its own.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_long_script_gets_its_share_of_a_busy_machine_timed() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = start(&dir, 1).await.remove(0);
-    let bucket = BucketName::parse("long").unwrap();
-    node.group().create_bucket(bucket.clone(), PolicyPatch::default(), None).await.unwrap();
-    upload(&node, &bucket, "long", LONG).await;
-    let alone = least(&node, &bucket).await;
-    let cores = std::thread::available_parallelism().unwrap().get();
-    let spinners = Spinners::start(2 * cores);
-    let beside = least(&node, &bucket).await;
-    drop(spinners);
-    // Its nice value leaves it a seventh of a core beside two, and less where other tests run. With a yield
-    // each time it took longer than that.
-    assert!(beside < 20 * alone, "{alone:?} alone, {beside:?} beside two threads on each core");
-    node.shutdown().await.unwrap();
+mod ci {
+    use super::*;
+
+    mod alone {
+        use super::*;
+
+        /// A script that yielded always would wait for a slice of somebody else's after each tenth of a millisecond of its own.
+        #[tokio::test(flavor = "multi_thread")]
+        async fn a_long_script_gets_its_share_of_a_busy_machine() {
+            let dir = tempfile::tempdir().unwrap();
+            let node = start(&dir, 1).await.remove(0);
+            let bucket = BucketName::parse("long").unwrap();
+            node.group().create_bucket(bucket.clone(), PolicyPatch::default(), None).await.unwrap();
+            upload(&node, &bucket, "long", LONG).await;
+            let alone = least(&node, &bucket).await;
+            let cores = std::thread::available_parallelism().unwrap().get();
+            let spinners = Spinners::start(2 * cores);
+            let beside = least(&node, &bucket).await;
+            drop(spinners);
+            // Its nice value leaves it a seventh of a core beside two, and less where other tests run. With a yield
+            // each time it took longer than that.
+            assert!(
+                beside < 20 * alone,
+                "{alone:?} alone, {beside:?} beside two threads on each core"
+            );
+            node.shutdown().await.unwrap();
+        }
+    }
 }

@@ -137,11 +137,6 @@ impl StoreBuilder<TypeConfig, LogStore, Machine, TempDir> for Stores {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn passes_the_suite_of_openraft_heavy() {
-    Suite::test_all(Stores).await.unwrap();
-}
-
 // Records on disk
 
 #[tokio::test]
@@ -463,4 +458,13 @@ async fn entries_that_a_new_leader_replaced_are_dropped() {
     assert_eq!(all(&mut store).await, entries(0..5), "also on disk");
     store.purge(at(4)).await.unwrap();
     store.drop_overwritten(at(3)).unwrap();
+}
+
+mod ci {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn passes_the_suite_of_openraft() {
+        Suite::test_all(Stores).await.unwrap();
+    }
 }

@@ -121,42 +121,62 @@ fn simulate_checked(seed: u64) -> Result<String, String> {
     if seed.is_multiple_of(19) { twice(seed) } else { simulate(seed, "") }
 }
 
-#[test]
-fn fixed_seeds_pass_and_reach_every_rare_state_ci() {
-    let traces = search(0..80, Duration::MAX, simulate_checked)
-        .unwrap_or_else(|failure| panic!("{failure}"));
-    assert_eq!(report(&traces), []);
-}
+mod ci {
+    use super::*;
 
-/// `make simulate`.
-#[test]
-fn fresh_seeds_pass_solo_nightly() {
-    let mutant = std::env::var("SIMULATION_MUTANT").unwrap_or_default();
-    assert!(mutant.is_empty() || MUTANTS.contains(&&*mutant), "MUTANT must be one of {MUTANTS:?}");
-    let (seed, minutes) = (setting("SEED"), setting("MINUTES"));
-    if let (Some(seed), None) = (seed, minutes) {
-        return print!("{}", simulate(seed, &mutant).unwrap_or_else(|failure| panic!("{failure}")));
+    #[test]
+    fn fixed_seeds_pass_and_reach_every_rare_state() {
+        let traces = search(0..80, Duration::MAX, simulate_checked)
+            .unwrap_or_else(|failure| panic!("{failure}"));
+        assert_eq!(report(&traces), []);
     }
-    let (first, time) = (
-        seed.unwrap_or_else(|| fastrand::u64(..1 << 40)),
-        Duration::from_mins(minutes.unwrap_or(3)),
-    );
-    println!("simulating for {time:?}, from seed {first}");
-    let run =
-        |seed| if mutant.is_empty() { simulate_checked(seed) } else { simulate(seed, &mutant) };
-    let traces =
-        search(first..u64::MAX / 2, time, run).unwrap_or_else(|failure| panic!("{failure}"));
-    assert_eq!(report(&traces), [], "no seed has reached these states");
 }
 
-#[test]
-fn planted_bugs_are_found_solo_nightly() {
-    for mutant in MUTANTS {
-        let run = |seed| {
-            simulate(seed, mutant)
-                .inspect_err(|_| assert!(simulate(seed, "").is_ok(), "seed {seed} fails anyway"))
-        };
-        let failure = search(0..500, Duration::MAX, run).map(drop).expect_err(mutant);
-        println!("{}", failure.lines().last().unwrap());
+mod nightly {
+    use super::*;
+
+    mod alone {
+        use super::*;
+
+        /// `make simulate`.
+        #[test]
+        fn fresh_seeds_pass() {
+            let mutant = std::env::var("SIMULATION_MUTANT").unwrap_or_default();
+            assert!(
+                mutant.is_empty() || MUTANTS.contains(&&*mutant),
+                "MUTANT must be one of {MUTANTS:?}"
+            );
+            let (seed, minutes) = (setting("SEED"), setting("MINUTES"));
+            if let (Some(seed), None) = (seed, minutes) {
+                return print!(
+                    "{}",
+                    simulate(seed, &mutant).unwrap_or_else(|failure| panic!("{failure}"))
+                );
+            }
+            let (first, time) = (
+                seed.unwrap_or_else(|| fastrand::u64(..1 << 40)),
+                Duration::from_mins(minutes.unwrap_or(3)),
+            );
+            println!("simulating for {time:?}, from seed {first}");
+            let run = |seed| {
+                if mutant.is_empty() { simulate_checked(seed) } else { simulate(seed, &mutant) }
+            };
+            let traces = search(first..u64::MAX / 2, time, run)
+                .unwrap_or_else(|failure| panic!("{failure}"));
+            assert_eq!(report(&traces), [], "no seed has reached these states");
+        }
+
+        #[test]
+        fn planted_bugs_are_found() {
+            for mutant in MUTANTS {
+                let run = |seed| {
+                    simulate(seed, mutant).inspect_err(|_| {
+                        assert!(simulate(seed, "").is_ok(), "seed {seed} fails anyway")
+                    })
+                };
+                let failure = search(0..500, Duration::MAX, run).map(drop).expect_err(mutant);
+                println!("{}", failure.lines().last().unwrap());
+            }
+        }
     }
 }

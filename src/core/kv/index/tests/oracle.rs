@@ -275,23 +275,28 @@ impl World {
     }
 }
 
-#[test]
-fn queries_equal_a_sorted_list_of_the_records_heavy() {
-    let seeds = std::env::var("KVDB_TEST_INDEX_SEEDS").map_or(4, |seeds| seeds.parse().unwrap());
-    for seed in 0..seeds {
-        println!("seed {seed}");
-        let mut world = World {
-            db: Db::new(),
-            rng: fastrand::Rng::with_seed(seed),
-            records: BTreeMap::new(),
-            seen: [0; 3],
-        };
-        (0..2000).for_each(|_| world.step());
-        world.finish();
-        assert!(
-            world.seen.iter().all(|count| *count > 10),
-            "too little was tested: {:?}",
-            world.seen
-        );
+mod ci {
+    use super::*;
+
+    #[test]
+    fn queries_equal_a_sorted_list_of_the_records() {
+        let seeds =
+            std::env::var("KVDB_TEST_INDEX_SEEDS").map_or(4, |seeds| seeds.parse().unwrap());
+        for seed in 0..seeds {
+            println!("seed {seed}");
+            let mut world = World {
+                db: Db::new(),
+                rng: fastrand::Rng::with_seed(seed),
+                records: BTreeMap::new(),
+                seen: [0; 3],
+            };
+            (0..2000).for_each(|_| world.step());
+            world.finish();
+            assert!(
+                world.seen.iter().all(|count| *count > 10),
+                "too little was tested: {:?}",
+                world.seen
+            );
+        }
     }
 }

@@ -124,17 +124,6 @@ fn a_renamed_index_keeps_its_rules() {
 }
 
 #[test]
-fn a_partial_word_with_many_completions_in_long_records_stays_within_the_limit_heavy() {
-    let mut db = Db::new();
-    db.create("i", "r words(t)");
-    let text = (0..20).map(|n| format!("w{n} ")).collect::<String>() + &"x ".repeat(6000);
-    (0..300).for_each(|n| db.set(&format!("r{n}"), &json!({ "t": text }).to_string()).unwrap());
-    let query =
-        Query { values: vec![Scalar::Text(b"w".into())], partial: true, ..Query::default() };
-    assert_eq!(db.read("i", |reader, txn| reader.count(txn, &query)), Ok(300));
-}
-
-#[test]
 fn a_definition_that_sees_nothing_gets_a_warning() {
     let mut db = Db::new();
     db.set("r1", r#"{"Email":"a","l":[{"a":1}]}"#).unwrap();
@@ -178,4 +167,19 @@ fn a_bound_is_folded_up_to_its_first_invalid_byte() {
         db.read("i", |reader, txn| reader.count(txn, &Query { start, end, ..Query::default() })),
         Ok(1)
     );
+}
+
+mod ci {
+    use super::*;
+
+    #[test]
+    fn a_partial_word_with_many_completions_in_long_records_stays_within_the_limit() {
+        let mut db = Db::new();
+        db.create("i", "r words(t)");
+        let text = (0..20).map(|n| format!("w{n} ")).collect::<String>() + &"x ".repeat(6000);
+        (0..300).for_each(|n| db.set(&format!("r{n}"), &json!({ "t": text }).to_string()).unwrap());
+        let query =
+            Query { values: vec![Scalar::Text(b"w".into())], partial: true, ..Query::default() };
+        assert_eq!(db.read("i", |reader, txn| reader.count(txn, &query)), Ok(300));
+    }
 }

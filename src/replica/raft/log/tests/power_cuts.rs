@@ -94,18 +94,6 @@ fn crash_at_every_step(seed: u64) {
 }
 
 #[test]
-fn the_log_keeps_what_it_has_acknowledged_wherever_the_power_fails_heavy() {
-    (0..40).for_each(crash_at_every_step);
-    for mutant in [Mutant::AckBeforeFsync, Mutant::VoteUnsynced] {
-        PLANTED.set(Some(mutant));
-        assert!(
-            std::panic::catch_unwind(|| (0..5).for_each(crash_at_every_step)).is_err(),
-            "{mutant:?}"
-        );
-    }
-}
-
-#[test]
 fn a_new_log_opens_after_a_kill_and_then_a_power_cut() {
     for case in 0..12 * 12 * 20 {
         let disk = LossyDisk::default();
@@ -134,5 +122,21 @@ fn a_log_opens_after_an_orderly_stop_and_then_a_power_cut() {
         disk.cut_power(&mut Rng::with_seed(seed));
         let (mut store, ..) = open(&disk).unwrap();
         assert_eq!(store.read_committed().now_or_never().unwrap().unwrap(), Some(log_id(1, 2)));
+    }
+}
+
+mod ci {
+    use super::*;
+
+    #[test]
+    fn the_log_keeps_what_it_has_acknowledged_wherever_the_power_fails() {
+        (0..40).for_each(crash_at_every_step);
+        for mutant in [Mutant::AckBeforeFsync, Mutant::VoteUnsynced] {
+            PLANTED.set(Some(mutant));
+            assert!(
+                std::panic::catch_unwind(|| (0..5).for_each(crash_at_every_step)).is_err(),
+                "{mutant:?}"
+            );
+        }
     }
 }
