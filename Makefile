@@ -62,8 +62,9 @@ check: ## Run everything that CI runs, as root; ARGS=release runs the release ch
 check-full: ## Run CI and the nightly checks, as root
 	@.ci/run nightly
 
-reference: build ## Generate deploy/kvdb.toml and docs/reference/options.md from the table of options
+reference: build ## Generate deploy/kvdb.toml, and the manual's tables of options, routes, metrics and errors
 	@$(ISOLATED) .ci/reference.sh
+	@$(ISOLATED) deploy/package/tables.py "$${CARGO_TARGET_DIR:-target}/debug/kvdb"
 
 # --- Inject faults
 
@@ -80,7 +81,7 @@ operations: $(BUILD) ## Test backups, restores and recovery under faults, with 2
 simulate: ## Simulate replicas under faults with fresh seeds, 3 minutes; MINUTES=n, SEED=n replays one, MUTANT=name
 	@$(SETUP) && $(SETUP) tests
 	@SIMULATION_SEED=$(SEED) SIMULATION_MINUTES=$(MINUTES) SIMULATION_MUTANT=$(MUTANT) .ci/nextest.sh --tests \
-		--package kvdb-replica --package bench --features kvdb-core/testing --profile fuzz --no-capture fresh_seeds_pass
+		--package kvdb-replica --package bench --features kvdb-engine/testing --profile fuzz --no-capture fresh_seeds_pass
 
 fuzz: ## Test generated requests, scripts and bytes under AddressSanitizer, 5 minutes; MINUTES=n CASES=n SEED=n ARGS=memory
 	@.ci/fuzz.sh $(ARGS)

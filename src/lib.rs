@@ -1,8 +1,6 @@
-//! The program `kvdb`: its command line, and the load generator of `kvdb bench`.
+//! The program `kvdb`: its command line.
 //!
 //! The server is in the crates beside this file, which `docs/internals/architecture.md` lists. This crate is not optimized in
-//! development builds, so it starts a node only through [`kvdb_http::start`].
-
-pub mod bench;
+//! development builds, so it starts a node only through [`kvdb_server::start`].
 
 pub mod cli;

@@ -20,7 +20,7 @@ static ALLOCATOR_OPTIONS: &[u8; 90] =
 
 // Cargo turns the feature on for the program too if it builds a test or an example in the same run.
 const _: () = assert!(
-    cfg!(debug_assertions) || !kvdb_core::IN_UNIT_TESTS,
+    cfg!(debug_assertions) || !kvdb_rows::IN_UNIT_TESTS,
     "a release must not have the feature `testing`: build it with `--bin kvdb` alone"
 );
 

@@ -17,7 +17,7 @@ CRATES = ("rows", "core", "engine", "replica", "node", "server")
 BUILD = [
     *["cargo", "build", "--locked", "--keep-going", "--tests", "--message-format=json", "--profile=test"],
     *["--target-dir=target", '--config=build.rustflags=["--cap-lints=allow"]', "--package=bench"],
-    "--features=kvdb-core/testing",
+    "--features=kvdb-engine/testing",
     *[f"--package=kvdb-{crate}" for crate in CRATES],
 ]
 

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 use futures::{Stream, StreamExt, stream};
-use kvdb_core::error::Error;
+use kvdb_rows::error::Error;
 use serde::de::DeserializeOwned;
 
 use super::parts::{Entries, Manifest, Part, Position, Rows, unpack};

@@ -1,10 +1,10 @@
 //! The place in the log where a restore ends.
 
-use kvdb_core::api::time::show;
-use kvdb_core::clock::{DOUBT_MS, TRUSTED_STEP_MS_MAX};
-use kvdb_core::encoding;
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::{BucketMeta, Command, DIRECTORY, Row, View, store};
+use kvdb_engine::api::time::show;
+use kvdb_engine::clock::{DOUBT_MS, TRUSTED_STEP_MS_MAX};
+use kvdb_rows::encoding;
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::kv::{BucketMeta, Command, DIRECTORY, Row, View, store};
 
 use super::parts::CLOCK_ERROR_MS;
 use super::revision::Sought;

@@ -5,7 +5,7 @@ use std::path::Path;
 use age::secrecy::ExposeSecret;
 use age::x25519::Identity;
 use bytes::Bytes;
-use kvdb_core::error::{Error, Result};
+use kvdb_rows::error::{Error, Result};
 
 /// The keys of a key file. The first one encrypts, and all decrypt. Without any, backups are not encrypted.
 #[derive(Default)]
@@ -34,7 +34,7 @@ impl Keys {
     }
 
     fn parse(bytes: &[u8]) -> std::result::Result<Self, String> {
-        let text = kvdb_core::text::decode(bytes).ok_or(kvdb_core::text::NOT_TEXT)?;
+        let text = kvdb_rows::text::decode(bytes).ok_or(kvdb_rows::text::NOT_TEXT)?;
         let lines = text
             .split(['\n', '\r'])
             .map(str::trim)

@@ -20,18 +20,21 @@ use std::collections::BTreeMap;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use kvdb_core::clock::random_name;
-use kvdb_core::encoding;
-use kvdb_core::error::{Error, Missing, Result};
-use kvdb_core::kv::coordination::jobs::expand;
-use kvdb_core::kv::index::{self, Catalog, Definition, Rules};
-use kvdb_core::kv::jobs::{self, JobInfo, references};
-use kvdb_core::kv::migration::Migration;
-use kvdb_core::kv::push::{self, AppInfo};
-use kvdb_core::kv::{
-    BucketId, File, Policy, Record, Script, SharedView, Table, Transaction, secrets, store,
-    transaction,
-};
+use kvdb_engine::clock::random_name;
+use kvdb_engine::features::apps::file::File;
+use kvdb_engine::features::apps::push;
+use kvdb_engine::features::apps::push::AppInfo;
+use kvdb_engine::features::coordination::queue_keys::expand;
+use kvdb_engine::features::indexes::migration::Migration;
+use kvdb_engine::features::indexes::{Catalog, Definition, Rules};
+use kvdb_engine::features::jobs::{JobInfo, references};
+use kvdb_engine::features::{indexes, jobs};
+use kvdb_engine::policy::Policy;
+use kvdb_engine::transaction::Transaction;
+use kvdb_engine::{secrets, transaction};
+use kvdb_rows::encoding;
+use kvdb_rows::error::{Error, Missing, Result};
+use kvdb_rows::kv::{BucketId, Record, Script, SharedView, Table, store};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
@@ -190,7 +193,7 @@ pub fn export(
         let line = line.unwrap_or_else(|| Line { end: Some(digest.end()), ..Line::default() });
         serde_json::to_writer(&mut text, &line)
             .map_err(|error| Error::Internal(format!("JSON: {error}")))?;
-        kvdb_core::kv::json::end_line(&mut text, begin);
+        kvdb_engine::values::json::end_line(&mut text, begin);
         digest.add(text.get(begin..).unwrap_or_default());
         if is_last || text.len() >= ROWS_BYTES {
             goes_on = send(std::mem::take(&mut text).into());
@@ -280,7 +283,7 @@ fn job_lines(txn: &mut Transaction) -> Result<impl Iterator<Item = Result<Line>>
 
 /// The lines of the indexes and the migrations.
 fn index_lines(txn: &mut Transaction) -> Result<Vec<Line>> {
-    let indexes = Some(index::declared(txn, false)?).filter(|indexes| !indexes.is_empty());
+    let indexes = Some(indexes::declared(txn, false)?).filter(|indexes| !indexes.is_empty());
     let indexes = indexes.map(|indexes| Line { indexes: Some(indexes), ..Line::default() });
     let migrations = Migration::list(txn)?
         .into_iter()

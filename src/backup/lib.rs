@@ -1,7 +1,7 @@
 //! Backups and point-in-time restore.
 //!
 //! A *base* holds all rows as of one log entry. *Ranges* hold the entries since. A restore loads the newest base before its
-//! point and applies the log up to it, with the same [`apply`](kvdb_core::kv::apply()) that every node runs.
+//! point and applies the log up to it, with the same [`apply`](kvdb_rows::kv::apply()) that every node runs.
 //!
 //! A *timeline* is a set of bases and ranges of one history. A cluster that went back to old data has another history under
 //! the same log indexes, so it gets another timeline.
@@ -35,7 +35,7 @@ mod restore;
 mod revision;
 mod source;
 mod stopped;
-mod store;
+pub mod store;
 mod timeline;
 mod unfinished;
 mod until;
@@ -50,7 +50,6 @@ pub use prune::{Pruned, Retention, prune};
 pub use restore::{Restored, export_restored, restore};
 pub use source::{Custodian, PartStream, Source};
 pub use stopped::{is_data_of_node, verify_stopped};
-pub use store::{Store, prefix_warning};
 pub use timeline::{Timeline, clusters, timelines};
 pub use unfinished::Unfinished;
 pub use until::{Moment, Until};

@@ -3,9 +3,9 @@
 //! The log refers to the directory and to the meta rows of all buckets, so those are loaded too. The other buckets are empty.
 
 use bytes::Bytes;
-use kvdb_core::error::Result;
-use kvdb_core::kv::keyspace::{is_meta, meta_bucket, row_bucket, rows_end, rows_start};
-use kvdb_core::kv::{BucketId, BucketMeta, BucketName, DIRECTORY};
+use kvdb_rows::error::Result;
+use kvdb_rows::kv::keyspace::{is_meta, meta_bucket, row_bucket, rows_end, rows_start};
+use kvdb_rows::kv::{BucketId, BucketMeta, BucketName, DIRECTORY};
 
 use super::catalog::{Base, Read, blame};
 use super::parts::Rows;

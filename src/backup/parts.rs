@@ -5,10 +5,11 @@ use std::fmt;
 use std::io::Read;
 
 use bytes::Bytes;
-use kvdb_core::encoding::{self, MAX_BYTES};
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::Command;
 use kvdb_replica::raft::wire::{Body, Entry, LogId};
+use kvdb_rows::encoding;
+use kvdb_rows::encoding::MAX_BYTES;
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::kv::Command;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

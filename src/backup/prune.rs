@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use futures::{TryStreamExt, stream};
-use kvdb_core::error::{Error, Result};
-use kvdb_core::mutant::{self, Mutant};
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::mutant;
+use kvdb_rows::mutant::Mutant;
 
 use super::catalog::{Base, Range, ReadError};
 use super::store::{Object, Store};

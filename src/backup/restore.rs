@@ -7,16 +7,17 @@ use std::sync::atomic::AtomicBool;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use futures::future::LocalBoxFuture;
-use kvdb_core::clock::wall_ms;
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::{
-    BucketId, BucketMeta, BucketName, Command, Row, Store as _, Table, View, store,
-};
-use kvdb_core::mutant::{self, Mutant};
-use kvdb_core::progress::{Progress, Run};
+use kvdb_engine::clock::wall_ms;
 use kvdb_replica::raft::wire::Body;
 use kvdb_replica::raft::{Replay, applied_index};
 use kvdb_replica::storage::{DataDir, Pace, PacedView, State, Tuning};
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::kv::{
+    BucketId, BucketMeta, BucketName, Command, Row, Store as _, Table, View, store,
+};
+use kvdb_rows::mutant;
+use kvdb_rows::mutant::Mutant;
+use kvdb_rows::progress::{Progress, Run};
 
 use super::catalog::{ADD_FIRST, Base, Corruption, Range, Read, ReadError, blame};
 use super::cut::{Cut, check_clock_doubt};

@@ -3,10 +3,10 @@
 //! Each bucket counts its own writes, so no name of a part says which revisions it has. But the rows of a base begin with
 //! the totals of all buckets, and these have the revisions as of then.
 
-use kvdb_core::encoding;
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::keyspace::is_meta;
-use kvdb_core::kv::{BucketMeta, BucketName, Command, DIRECTORY, Effect, Row};
+use kvdb_rows::encoding;
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::kv::keyspace::is_meta;
+use kvdb_rows::kv::{BucketMeta, BucketName, Command, DIRECTORY, Effect, Row};
 
 use super::catalog::{ADD_FIRST, Base, Read};
 use super::parts::Rows;

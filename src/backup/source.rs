@@ -1,7 +1,7 @@
 //! The node that is copied, and a reader of its log that knows its position.
 
 use bytes::Bytes;
-use kvdb_core::error::{Error, Result};
+use kvdb_rows::error::{Error, Result};
 use tokio::sync::mpsc;
 
 use super::parts::{Entries, Position, unpack};

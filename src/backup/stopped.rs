@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::store;
 use kvdb_replica::raft::{applied_index, check_stopped_log};
 use kvdb_replica::storage::StoppedState;
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::kv::store;
 
 /// The data in a directory, every row of which was checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use kvdb_core::clock::wall_ms;
-use kvdb_core::error::Result;
-use kvdb_core::mutant::{self, Mutant};
+use kvdb_engine::clock::wall_ms;
+use kvdb_rows::error::Result;
+use kvdb_rows::mutant;
+use kvdb_rows::mutant::Mutant;
 use serde::{Deserialize, Serialize};
 
 use super::catalog::{Base, Corruption, Range, Read, ReadError, blame, corrupt};

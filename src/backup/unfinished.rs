@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kvdb_core::error::Result;
+use kvdb_rows::error::Result;
 use serde::{Deserialize, Serialize};
 
 use super::catalog::Base;

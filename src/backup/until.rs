@@ -1,7 +1,7 @@
 //! The point to restore.
 
-use kvdb_core::api::time::show_exactly;
-use kvdb_core::kv::BucketName;
+use kvdb_engine::api::time::show_exactly;
+use kvdb_rows::kv::BucketName;
 
 use super::catalog::Base;
 

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::TryStreamExt;
-use kvdb_core::error::Result;
-use kvdb_core::kv::keyspace::{APPLIED, is_meta, meta_bucket};
-use kvdb_core::kv::{BucketId, BucketMeta, Replaced, Row};
 use kvdb_replica::storage::{Pace, Paced};
+use kvdb_rows::error::Result;
+use kvdb_rows::kv::keyspace::{APPLIED, is_meta, meta_bucket};
+use kvdb_rows::kv::{BucketId, BucketMeta, Replaced, Row};
 
 use super::catalog::{Base, Corruption, Range, Read, ReadError, blame, corrupt};
 use super::parts::{Origin, Rows};
@@ -222,7 +222,7 @@ impl<'v> Verifier<'v> {
 
 /// A newer release may have rows and commands that this one cannot read. That is no reason to mark its backup as corrupt.
 fn unless_newer(base: &Base, error: ReadError) -> ReadError {
-    kvdb_core::version::check_known(base.manifest.cluster_version)
+    kvdb_rows::version::check_known(base.manifest.cluster_version)
         .map_or_else(Into::into, |()| error)
 }
 

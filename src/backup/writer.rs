@@ -5,7 +5,7 @@ mod base;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use kvdb_core::error::{Error, Result};
+use kvdb_rows::error::{Error, Result};
 
 use super::catalog::{Base, Range};
 use super::parts::{Manifest, Origin, Position, pack};

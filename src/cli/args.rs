@@ -3,29 +3,30 @@
 use clap::{Args, Parser, Subcommand};
 use kvdb_node::config::Options;
 
-use super::app::jobs::JobCommand;
-use super::app::logs::{self, Logs};
-use super::app::{AuthorCommand, Host, Pull, Push, Pushes, Secret};
+use super::apps::{AuthorCommand, Host, Pull, Push, Pushes};
 use super::backup::{Backup, Restore};
-use super::bench;
 use super::bucket::Bucket;
 use super::bucket::tokens::Token;
 use super::cluster::Cluster;
 use super::cluster::cert::Cert;
-use super::coordination;
+use super::coordination::lock;
+use super::coordination::lock::Lock;
 use super::data::batch::Calls;
 use super::data::keys::{Delete, Get, Incr, Set, Txn};
 use super::data::list::List;
 use super::data::watch::Watch;
-use super::index::Index;
+use super::indexes::migrate::Migrate;
+use super::indexes::{Index, migrate};
+use super::jobs::JobCommand;
 use super::load::{self, Load};
-use super::lock::{self, Lock};
+use super::logs::Logs;
 use super::manual::Manual;
-use super::migrate::{self, Migrate};
 use super::script::Script;
+use super::secret::Secret;
 use super::terminal::connection::{Connection, no_connection};
 use super::top::{self, Top};
 use super::web::{self, Web};
+use super::{bench, coordination, logs};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -54,7 +55,7 @@ Exit codes:
 /// The version. A build with planted bugs, or with the small sizes of unit tests, says so.
 pub(super) const VERSION: &str = if cfg!(feature = "mutants") {
     concat!(env!("CARGO_PKG_VERSION"), "+mutants")
-} else if kvdb_core::IN_UNIT_TESTS {
+} else if kvdb_rows::IN_UNIT_TESTS {
     concat!(env!("CARGO_PKG_VERSION"), "+testing")
 } else {
     env!("CARGO_PKG_VERSION")

@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use kvdb_http::metrics;
+use kvdb_server::http::metrics;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 /// Maximum size of the queued lines. Further lines are dropped and counted.

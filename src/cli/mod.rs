@@ -11,10 +11,10 @@
 //! | 3 | no node answers, or there is no leader: try again |
 //! | 4 | a write may or may not have happened |
 
-mod app;
+mod apps;
 mod args;
 mod backup;
-mod bench;
+pub mod bench;
 mod bucket;
 pub mod client;
 mod cluster;
@@ -23,14 +23,15 @@ mod coordination;
 mod crash;
 mod data;
 mod help;
-mod index;
+mod indexes;
+mod jobs;
 mod load;
-mod lock;
 mod log_queue;
+mod logs;
 mod manual;
-mod migrate;
 mod moves;
 mod script;
+mod secret;
 mod start;
 mod terminal;
 mod top;

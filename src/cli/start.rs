@@ -10,13 +10,13 @@ use std::process::{Command, ExitCode};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use kvdb_core::error::Error;
-use kvdb_core::mutant;
-use kvdb_core::text::{self, NOT_TEXT};
-use kvdb_http::start::{Server, runtime};
 use kvdb_node::config::{Config, LogFormat, Options, OwnId};
-use kvdb_node::node::{Environment, Force, Node};
+use kvdb_node::member::{Environment, Force, Node};
 use kvdb_replica::storage::{inaccessible_file, with_real_paths};
+use kvdb_rows::error::Error;
+use kvdb_rows::text::NOT_TEXT;
+use kvdb_rows::{mutant, text};
+use kvdb_server::start::{Server, runtime};
 use rustix::fs::Mode;
 use rustix::process::umask;
 use tokio::runtime::Handle;
@@ -86,7 +86,7 @@ fn read(path: &std::path::Path) -> Result<Options, CliError> {
 /// `requests`: `info` alone does not turn them on.
 fn filter(log: &str) -> EnvFilter {
     // The text is valid: it was checked with the rest of the configuration.
-    EnvFilter::new(format!("{}=off,{log}", kvdb_http::REQUESTS))
+    EnvFilter::new(format!("{}=off,{log}", kvdb_server::http::frontend::access_log::REQUESTS))
 }
 
 /// Replaces the filter of log lines.

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use kvdb_core::api::logs::one_line;
-use kvdb_core::api::usage::{Usage, UsageRow};
+use kvdb_engine::api::logs::one_line;
+use kvdb_engine::api::usage::{Usage, UsageRow};
 
 use super::client::Client;
 use super::terminal::error::CliError;

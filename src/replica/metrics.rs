@@ -24,7 +24,7 @@ macro_rules! declare_metrics {
     ($($kind:ident $constant:ident = $name:literal: $help:literal;)+) => {
         $(const $constant: &str = $name;)+
 
-        pub(super) fn describe() {
+        pub fn describe() {
             $($crate::declare_metrics!(@describe $kind $constant $help);)+
         }
     };

@@ -332,6 +332,11 @@ fn other_key(key: &[u8], is_named: bool) -> String {
 }
 
 impl Error {
+    /// Returns true if an index has rejected a write. That write has changed nothing, so a script may go on.
+    pub fn is_index_rejection(&self) -> bool {
+        matches!(self, Error::Duplicate { .. } | Error::IndexRejected { .. })
+    }
+
     /// Shorthand for [`Error::Invalid`].
     pub fn invalid(message: impl Into<String>) -> Self {
         Error::Invalid(message.into())

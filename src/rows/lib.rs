@@ -1,6 +1,6 @@
 //! Rows, the commands that change them, and the function that applies a command: all that Raft and the storage know of the data.
 //!
-//! `kvdb-core` builds transactions and features on this crate, and re-exports it. [`kv`] is the place to start. A module imports
+//! `kvdb-engine` builds transactions and features on this crate. [`kv`] is the place to start. A module imports
 //! only from the groups of modules above it.
 
 pub mod error;

@@ -4,10 +4,9 @@
 //! that a process has. Without the feature, all conditions here are `false` at compile time. Release builds
 //! refuse the feature.
 //!
-//! A mutant belongs here only if it proves a checker of a campaign, or a simulation. It is one condition next to the invariant that it breaks; those of `kv::apply` are in
-//! `kv/mutant_store.rs`. It does what a plausible mistake would do. Answers stay well formed and the node's
-//! own checks pass, so a test finds the bug only by comparing answers with each other, or replicas with each
-//! other.
+//! A mutant belongs here only if it proves a checker or a simulation. It is one condition next to the invariant that it breaks; those
+//! of `kv::apply` are in `kv/mutant_store.rs`. It does what a plausible mistake would do. Answers stay well formed and the node's own
+//! checks pass, so a test finds the bug only by comparing answers with each other, or replicas with each other.
 //!
 //! The comment on each mutant ends with the workload, fault and checker that should find it.
 
@@ -32,7 +31,7 @@ macro_rules! mutants {
 }
 
 mutants! {
-    /// A delayed or repeated load of a move is applied. This and the next seven are found by the simulation in `kv::moves`.
+    /// A delayed or repeated load of a move is applied. This and the next seven are found by the simulation of moves.
     LoadRepeats = "load-repeats",
     /// A load omits the copied rows that have changed.
     FetchOmitsChanges = "fetch-omits-changes",

@@ -3,8 +3,8 @@
 use std::io::IsTerminal;
 use std::rc::Rc;
 
-use kvdb::bench::http::{Connection, HttpClient, Request, Response};
-use kvdb::bench::{Client, Plan, Progress, Report, StreamClient, run, run_streams};
+use kvdb::cli::bench::generator::http::{Connection, HttpClient, Request, Response};
+use kvdb::cli::bench::generator::{Client, Plan, Progress, Report, StreamClient, run, run_streams};
 use kvdb_replica::tls::ClientTls;
 
 use crate::clients::etcd_grpc::{Channels, EtcdClient};

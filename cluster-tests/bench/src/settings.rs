@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kvdb::bench::{Pace, Plan};
+use kvdb::cli::bench::generator::{Pace, Plan};
 
 /// Number of keys and accounts in most rows.
 pub const KEYS: u64 = 10_000;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use cluster_tests::launch::Launch;
 use cluster_tests::tools::released_binary;
-use kvdb::bench::{Plan, Report};
+use kvdb::cli::bench::generator::{Plan, Report};
 use tokio::runtime::Runtime;
 
 use crate::clients::kvdb_http::{BANK, VALUES};

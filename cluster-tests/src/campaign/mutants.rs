@@ -244,14 +244,14 @@ mod tests {
         let checkout = crate::scenario::Scenario::checkout();
         let source = std::fs::read_to_string(checkout.join("src/rows/mutant.rs")).unwrap();
         let simulation =
-            std::fs::read_to_string(checkout.join("src/core/kv/moves/tests.rs")).unwrap();
+            std::fs::read_to_string(checkout.join("src/engine/features/moves/tests.rs")).unwrap();
         let unit_tests = [
             "src/engine/eval/tests/golden.rs",
             "src/engine/eval/tests/call_cache.rs",
-            "src/engine/eval/tests/queue_failures.rs",
-            "src/engine/eval/tests/queue_guarantees.rs",
+            "src/engine/features/coordination/tests/queue_failures.rs",
+            "src/engine/features/coordination/tests/queue_guarantees.rs",
             "src/replica/raft/simulation/mod.rs",
-            "src/core/kv/transaction/derived/rank_cache.rs",
+            "src/engine/features/indexes/rank_cache.rs",
         ]
         .map(|path| std::fs::read_to_string(checkout.join(path)).unwrap())
         .concat();

@@ -33,6 +33,29 @@ pub type Root<'a> = (&'a str, &'a str);
 
 /// The import graph of these crates. Tests are left out.
 pub fn graph<'a>(roots: &'a [Root<'a>], sources: &'a [Source]) -> Graph<'a> {
+    let all = crates(roots, sources);
+    all.modules.keys().map(|file| (*file, all.imports(file))).collect()
+}
+
+/// Each file that has a `pub use` of an item of these crates, with the file that defines the item.
+pub fn reexports<'a>(roots: &'a [Root<'a>], sources: &'a [Source]) -> BTreeSet<(&'a str, &'a str)> {
+    let (all, mut found) = (crates(roots, sources), BTreeSet::new());
+    for source in sources {
+        let file = source.path.as_str();
+        let is_public = |path: &&ItemPath<'_>| {
+            let before = source.shipped.get(..path.at).and_then(|code| code.rsplit('\n').next());
+            path.is_import && before.is_some_and(|line| line.trim_start().starts_with("pub"))
+        };
+        let paths =
+            all.modules.get(file).into_iter().flat_map(|module| &module.paths).filter(is_public);
+        found.extend(
+            paths.filter_map(|path| Some((file, all.definition(file, &path.segments, HOPS_MAX)?))),
+        );
+    }
+    found
+}
+
+fn crates<'a>(roots: &'a [Root<'a>], sources: &'a [Source]) -> Crates<'a> {
     let files: BTreeMap<&str, &Source> =
         sources.iter().map(|source| (source.path.as_str(), source)).collect();
     let mut modules = BTreeMap::new();
@@ -50,8 +73,7 @@ pub fn graph<'a>(roots: &'a [Root<'a>], sources: &'a [Source]) -> Graph<'a> {
         next.extend(children.values().map(|file| (*file, Some(path))));
         modules.insert(path, Module { parent, children, paths: source.paths() });
     }
-    let all = Crates { roots, modules };
-    all.modules.keys().map(|file| (*file, all.imports(file))).collect()
+    Crates { roots, modules }
 }
 
 impl<'a> Crates<'a> {

@@ -7,16 +7,15 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use tidy::Source;
-use tidy::imports::{Root, cycles, graph};
+use tidy::imports::{Root, cycles, graph, reexports};
 
 const CRATES: &[Root<'_>] = &[
     ("kvdb_rows", "src/rows/lib.rs"),
-    ("kvdb_core", "src/core/lib.rs"),
     ("kvdb_engine", "src/engine/lib.rs"),
     ("kvdb_replica", "src/replica/lib.rs"),
     ("kvdb_backup", "src/backup/lib.rs"),
     ("kvdb_node", "src/node/lib.rs"),
-    ("kvdb_http", "src/http/lib.rs"),
+    ("kvdb_server", "src/server/lib.rs"),
     ("kvdb", "src/lib.rs"),
     ("kvdb_client", "src/clients/rust/src/lib.rs"),
     ("kvdb_protocol", "src/clients/rust/protocol/lib.rs"),
@@ -25,16 +24,27 @@ const CRATES: &[Root<'_>] = &[
 ];
 
 /// Libraries that only a part of their crate may name.
-const CONFINED: &[(&str, &str)] = &[
-    ("bincode", "src/rows/encoding.rs"),
-    ("mlua", "src/engine/script/"),
-    ("rocksdb", "src/replica/storage/"),
-    ("openraft", "src/replica/raft/"),
-    ("rustls", "src/replica/tls/"),
+const CONFINED: &[(&str, &[&str])] = &[
+    ("bincode", &["src/rows/encoding.rs"]),
+    ("mlua", &["src/engine/script/", "src/engine/features/mod.rs", "src/engine/features/NAME/lua"]),
+    ("rocksdb", &["src/replica/storage/"]),
+    ("openraft", &["src/replica/raft/"]),
+    ("rustls", &["src/replica/tls/"]),
 ];
 
-/// I/O, waiting, clocks, randomness and unordered maps have no place in `kv`.
-const NOT_IN_KV: &[&str] = &[
+const FEATURES: [&str; 7] =
+    ["apps", "coordination", "indexes", "jobs", "live", "moves", "triggers"];
+/// The folders in which a feature may have one of its own, each with the file that lists them.
+const HOMES: [(&str, &str); 3] = [
+    ("src/engine/features/", "src/engine/features/mod.rs"),
+    ("src/server/features/", "src/server/features/mod.rs"),
+    ("src/cli/", "src/cli/args.rs"),
+];
+/// The other files that may import a feature.
+const IMPORTERS_MAX: usize = 20;
+
+/// I/O, waiting, clocks, randomness and unordered maps have no place in the rules of the data.
+const IMPURE: &[&str] = &[
     "async",
     "await",
     "tokio",
@@ -138,44 +148,14 @@ fn files_import_each_other_in_no_circle() {
 }
 
 #[test]
-fn the_core_of_kv_imports_no_feature() {
-    let sources = product();
-    let folder = |path: &'_ str| {
-        let below = path.strip_prefix("src/core/kv/")?;
-        Some(below.split_once('/').map_or("", |(folder, _)| folder).to_owned())
-    };
-    let mut failures = Vec::new();
-    for (file, imports) in graph(CRATES, &sources) {
-        for import in imports.keys() {
-            if let (
-                Some("" | "transaction"),
-                Some("access" | "app" | "calls" | "coordination" | "jobs" | "moves"),
-            ) = (folder(file).as_deref(), folder(import).as_deref())
-            {
-                failures.push(format!("{file} imports {import}"));
-            }
-        }
-    }
-    assert_none(&failures);
-}
-
-#[test]
 fn the_path_of_a_call_imports_no_feature() {
     // Each folder, and the beginnings of the paths that it must not import from.
     const RULES: &[(&str, &[&str])] = &[
-        (
-            "src/node/executor/",
-            &[
-                "src/engine/eval/job",
-                "src/core/kv/app/",
-                "src/core/kv/index/",
-                "src/core/kv/moves/",
-            ],
-        ),
+        ("src/node/executor/", &["src/engine/features/"]),
         (
             "src/engine/script/luau/",
             &[
-                "src/engine/script/functions/app/",
+                "src/engine/features/",
                 "src/engine/script/observed/",
                 "src/engine/script/suspension/",
                 "src/engine/script/tools/",
@@ -189,76 +169,102 @@ fn the_path_of_a_call_imports_no_feature() {
             .filter(|(folder, _)| file.starts_with(folder))
             .flat_map(|(_, paths)| *paths);
         for path in forbidden {
-            let found = imports.keys().filter(|import| import.starts_with(path));
+            let found = imports.keys().filter(|import| {
+                import.starts_with(path) && !import.ends_with("features/state.rs")
+            });
             failures.extend(found.map(|import| format!("{file} imports {import}")));
         }
     }
     assert_none(&failures);
 }
 
-/// The files that `docs/internals/life-of-a-script.md` has a newcomer read.
-const READING_LIST: &str = "http/lib.rs http/run.rs http/dispatch.rs http/handlers/script_call.rs node/group/calls.rs \
-    node/executor/mod.rs node/executor/turn.rs node/executor/bucket_queue.rs engine/eval/mod.rs engine/eval/script.rs \
-    engine/eval/prepare.rs engine/eval/context.rs engine/script/mod.rs engine/script/vm.rs engine/script/session.rs \
-    engine/script/functions/keys.rs core/kv/transaction/mod.rs core/kv/transaction/keys.rs replica/raft/proposer.rs \
-    replica/raft/state_machine.rs rows/kv/apply.rs";
+/// The feature in whose folder a file lies.
+fn feature_of(path: &str) -> Option<&'static str> {
+    let below = HOMES.iter().find_map(|(home, _)| path.strip_prefix(home))?;
+    FEATURES.into_iter().find(|name| below.split('/').next() == Some(name))
+}
 
-/// Import rules cannot see flags, fields and texts.
 #[test]
-fn the_path_of_a_call_seldom_names_a_feature() {
-    const LINES_MAX: usize = 110;
-    let page =
-        std::fs::read_to_string(checkout().join("docs/internals/life-of-a-script.md")).unwrap();
-    let sources = product();
-    let mut found = Vec::new();
-    for path in READING_LIST.split_whitespace() {
-        assert!(page.contains(&format!("`{path}`")), "{path} has left the reading list");
-        let source = sources.iter().find(|source| source.path == format!("src/{path}")).unwrap();
-        let text = source.text.split("#[cfg(test)]\nmod tests {").next().unwrap();
-        let lines = text.lines().filter(|line| names_feature(line));
-        found.extend(lines.map(|line| format!("{path}: {}", line.trim())));
+fn a_feature_lies_only_in_its_three_folders() {
+    let mut failures = Vec::new();
+    for Source { path, .. } in product().iter().filter(|source| feature_of(&source.path).is_none())
+    {
+        let is_list = path.ends_with("features/mod.rs") || path.ends_with("features/state.rs");
+        let is_named = path.split(['/', '.']).any(|part| FEATURES.contains(&part));
+        if is_named || path.contains("/features/") && !is_list {
+            failures
+                .push(format!("{path}: move it into a feature's folder, or list that in FEATURES"));
+        }
+    }
+    assert_none(&failures);
+}
+
+#[test]
+fn few_files_import_a_feature_past_its_list() {
+    let (sources, mut importers) = (product(), Vec::new());
+    for (file, imports) in graph(CRATES, &sources) {
+        let features: BTreeSet<_> =
+            imports.keys().filter_map(|import| feature_of(import)).collect();
+        if !features.is_empty()
+            && feature_of(file).is_none()
+            && HOMES.iter().all(|(_, list)| file != *list)
+        {
+            importers.push(format!("{file} imports {features:?}"));
+        }
     }
     assert!(
-        found.len() <= LINES_MAX,
-        "{} lines name a feature:\n{}",
-        found.len(),
-        found.join("\n")
+        (1..=IMPORTERS_MAX).contains(&importers.len()),
+        "{} files:\n{}",
+        importers.len(),
+        importers.join("\n")
     );
 }
 
-fn names_feature(line: &str) -> bool {
-    const WORDS: &str = "app apps site live placing placement unserved trigger triggers job jobs lease leases locks coordinate \
-        coordinated coordination rank ranks password passwords fetch fetches fetched fetcher sends catalog indexes migrate backup \
-        watches";
-    const MODULES: [&str; 5] = ["moves", "moved", "index", "queues", "queue_counts"];
-    const HARMLESS: [&str; 5] = ["to live", "all_live", "fetch_add", "fetch_sub", "bucket_queues"];
-    let line = HARMLESS.iter().fold(line.to_owned(), |line, phrase| line.replace(phrase, ""));
-    let mut spaced = String::new();
-    for letter in line.chars() {
-        spaced.extend(
-            letter.is_uppercase().then_some(' ').filter(|_| spaced.ends_with(char::is_lowercase)),
-        );
-        spaced.push(letter);
+/// The path of an item then tells its reader in which folder it is.
+#[test]
+fn no_reexport_hides_a_folder() {
+    let (sources, mut failures) = (product(), Vec::new());
+    let folder = |path: &str| Path::new(path).parent().unwrap().to_owned();
+    for (file, origin) in reexports(CRATES, &sources) {
+        let is_beside =
+            [folder(file), file.trim_end_matches(".rs").into()].contains(&folder(origin));
+        if !is_beside && !origin.starts_with("src/clients/") {
+            failures.push(format!("{file} re-exports from {origin}"));
+        }
     }
-    let mut words = spaced.split(|letter: char| !letter.is_alphabetic());
-    words.any(|word| WORDS.split_whitespace().any(|own| own.eq_ignore_ascii_case(word)))
-        || MODULES.iter().any(|name| {
-            line.contains(&format!("{name}::")) || line.contains(&format!("mod {name};"))
-        })
+    assert_none(&failures);
 }
 
-/// These crates declare their modules in groups, which a newcomer can read in that order.
+#[test]
+fn the_pages_on_internals_name_existing_paths() {
+    let mut failures = Vec::new();
+    for page in tidy::read(&checkout(), "docs/internals", &[".md"]) {
+        for path in page.text.split('`').skip(1).step_by(2).filter(|path| !path.contains("NAME")) {
+            let is_source = path.split_once('/').is_some_and(|(top, _)| {
+                !top.is_empty() && checkout().join("src").join(top).is_dir()
+            });
+            if is_source && !checkout().join("src").join(path).exists() {
+                failures.push(format!("{}: there is no src/{path}", page.path));
+            }
+        }
+    }
+    assert_none(&failures);
+}
+
+/// These crates declare their modules in groups, which a newcomer can read in that order. Features reach into every group.
 #[test]
 fn modules_import_only_from_groups_above() {
     let (sources, mut failures) = (all_rust(), Vec::new());
     let graph = graph(CRATES, &sources);
-    for dir in
-        ["src/rows/", "src/core/", "src/engine/", "src/replica/", "src/node/", "cluster-tests/src/"]
-    {
+    for dir in ["src/rows/", "src/engine/", "src/replica/", "src/node/", "cluster-tests/src/"] {
         let lib = sources.iter().find(|source| source.path == format!("{dir}lib.rs")).unwrap();
         let groups: Vec<_> = lib.text.split("\n\n").map(|text| Source::new("", text)).collect();
         let group = |path: &str| {
-            let name = path.strip_prefix(dir)?.split(['/', '.']).next()?;
+            let name = path
+                .strip_prefix(dir)?
+                .split(['/', '.'])
+                .next()
+                .filter(|name| *name != "features")?;
             groups.iter().position(|group| group.declared_modules().contains(&name))
         };
         for (file, imports) in graph.iter().filter(|(file, _)| group(file).is_some()) {
@@ -274,10 +280,15 @@ fn modules_import_only_from_groups_above() {
 fn libraries_stay_in_their_modules() {
     let mut failures = Vec::new();
     for source in product() {
-        for (name, module) in CONFINED.iter().filter(|(_, module)| !source.path.starts_with(module))
+        let path = feature_of(&source.path)
+            .map_or(source.path.clone(), |name| source.path.replacen(name, "NAME", 1));
+        for (name, modules) in CONFINED
+            .iter()
+            .filter(|(_, modules)| !modules.iter().any(|module| path.starts_with(module)))
         {
             for line in source.lines_with(name) {
-                failures.push(format!("{}:{line}: only {module} may name `{name}`", source.path));
+                failures
+                    .push(format!("{}:{line}: only {modules:?} may name `{name}`", source.path));
             }
         }
     }
@@ -285,19 +296,27 @@ fn libraries_stay_in_their_modules() {
 }
 
 #[test]
-fn the_core_is_pure() {
+fn the_rules_of_the_data_are_pure() {
     let mut failures = Vec::new();
-    let is_pure = |path: &str| path.starts_with("src/rows/kv/") || path.starts_with("src/core/kv/");
+    let is_pure = |path: &str| {
+        // These parts run scripts, which they must time.
+        let runs_scripts =
+            ["/script/", "/eval", "/lua", "/jwt/"].iter().any(|part| path.contains(part));
+        path.starts_with("src/rows/kv/")
+            || path.starts_with("src/engine/")
+                && !runs_scripts
+                && !path.contains("/clock/")
+                && !path.contains("/api")
+    };
     for source in product().iter().filter(|source| is_pure(&source.path)) {
-        for word in NOT_IN_KV {
+        for word in IMPURE {
             let lines = source.lines_with(word).into_iter();
-            failures.extend(
-                lines.map(|line| format!("{}:{line}: `{word}` has no place in kv", source.path)),
-            );
+            failures
+                .extend(lines.map(|line| format!("{}:{line}: `{word}` is not pure", source.path)));
         }
         for (segment, line) in source.paths_from("std") {
             if segment == "time" || segment == "env" || segment == "process" {
-                failures.push(format!("{}:{line}: `std::{segment}` in kv", source.path));
+                failures.push(format!("{}:{line}: `std::{segment}` is not pure", source.path));
             }
         }
     }
@@ -398,7 +417,7 @@ fn tests_and_product_use_the_same_builds_of_crates() {
     // Only the feature `testing` is meant to differ.
     let differ = product
         .difference(&tests)
-        .filter(|name| !name.starts_with("kvdb-core ") && !name.starts_with("kvdb-rows "));
+        .filter(|name| !name.starts_with("kvdb-engine ") && !name.starts_with("kvdb-rows "));
     let failures = differ.map(|name| {
         format!("{name}: tests use it with more features; name those in cluster-tests/Cargo.toml")
     });
@@ -410,15 +429,15 @@ fn tests_and_product_use_the_same_builds_of_crates() {
 fn the_replica_depends_on_no_feature() {
     let crates = features_by_crate("--package=kvdb-replica", "normal");
     let has = |name: &str| crates.iter().any(|line| line.starts_with(name));
-    assert!(has("kvdb-rows ") && !has("kvdb-core "), "{crates:#?}");
+    assert!(has("kvdb-rows ") && !has("kvdb-engine "), "{crates:#?}");
 }
 
 #[test]
-fn the_core_needs_no_http_client() {
-    let crates = features_by_crate("--package=kvdb-core", "normal").into_iter();
+fn the_engine_needs_no_http_client() {
+    let crates = features_by_crate("--package=kvdb-engine", "normal").into_iter();
     let found = crates
         .filter(|line| ["reqwest", "hyper", "rustls"].iter().any(|name| line.starts_with(name)));
-    assert_none(&found.map(|line| format!("kvdb-core depends on {line}")).collect::<Vec<_>>());
+    assert_none(&found.map(|line| format!("kvdb-engine depends on {line}")).collect::<Vec<_>>());
 }
 
 /// Each crate with its version and features, by `cargo tree` along these kinds of edges.

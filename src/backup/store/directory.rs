@@ -7,8 +7,8 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown, lcho
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use kvdb_core::clock::random_name;
-use kvdb_core::error::{Error, Result};
+use kvdb_engine::clock::random_name;
+use kvdb_rows::error::{Error, Result};
 
 use super::object::Object;
 

@@ -7,13 +7,13 @@ mod s3;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvdb_core::error::{Error, Result};
-
-use super::encryption::Keys;
 use directory::Directory;
+use kvdb_rows::error::{Error, Result};
 pub(super) use object::Object;
 use s3::Bucket;
 pub use s3::prefix_warning;
+
+use super::encryption::Keys;
 
 /// A store of backups; cheap to clone.
 #[derive(Clone)]

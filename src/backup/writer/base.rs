@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use kvdb_core::clock::{random_name, wall_ms};
-use kvdb_core::error::{Error, Result};
+use kvdb_engine::clock::{random_name, wall_ms};
+use kvdb_rows::error::{Error, Result};
 
 use super::Round;
 use crate::catalog::Base;

@@ -3,15 +3,13 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use kvdb_backup::{
-    Corruption, Keys, Restored, Store, Timeline, Until, clusters, prefix_warning, restore,
-    timelines,
-};
-use kvdb_core::clock::random_name;
-use kvdb_core::error::Error;
-use kvdb_core::kv::BucketName;
-use kvdb_core::progress::Progress;
+use kvdb_backup::store::{Store, prefix_warning};
+use kvdb_backup::{Corruption, Keys, Restored, Timeline, Until, clusters, restore, timelines};
+use kvdb_engine::clock::random_name;
 use kvdb_replica::storage::Workspace;
+use kvdb_rows::error::Error;
+use kvdb_rows::kv::BucketName;
+use kvdb_rows::progress::Progress;
 
 use crate::cli::client::Client;
 use crate::cli::terminal::error::CliError;

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use clap::Args;
 use kvdb_backup::{PartStream, Source, Writer};
-use kvdb_core::api::ErrorReason;
-use kvdb_core::api::time::{show, show_exactly};
-use kvdb_core::clock::wall_ms;
-use kvdb_core::error::{self, Error};
+use kvdb_engine::api::ErrorReason;
+use kvdb_engine::api::time::{show, show_exactly};
+use kvdb_engine::clock::wall_ms;
 use kvdb_node::config::{Intervals, Task};
+use kvdb_rows::error;
+use kvdb_rows::error::Error;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 

@@ -10,17 +10,17 @@ use std::io::{ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use access::{KeyFile, Result, Selection, mebibytes, read_timelines};
 use clap::Subcommand;
 use kvdb_backup::{Keys, Retention, Verifier, clusters, prune};
-use kvdb_core::api::time::show_exactly;
-use kvdb_core::clock::wall_ms;
+use kvdb_engine::api::time::show_exactly;
+use kvdb_engine::clock::wall_ms;
+pub(super) use restore::Restore;
 
 use super::terminal::error::CliError;
 use super::terminal::io::{StatusLine, note, print_line};
 use super::terminal::table::print_rows;
 use crate::cli::client::{Client, ClientError};
-use access::{KeyFile, Result, Selection, mebibytes, read_timelines};
-pub(super) use restore::Restore;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Backup {

@@ -6,11 +6,11 @@ use std::thread::JoinHandle;
 use bytes::Bytes;
 use clap::Args;
 use kvdb_backup::{Restored, Until, export_restored};
-use kvdb_core::api::NewBucket;
-use kvdb_core::clock::wall_ms;
-use kvdb_core::kv::BucketName;
-use kvdb_node::node::found_restored;
+use kvdb_engine::api::NewBucket;
+use kvdb_engine::clock::wall_ms;
+use kvdb_node::member::found_restored;
 use kvdb_replica::storage::Workspace;
+use kvdb_rows::kv::BucketName;
 use tokio::sync::mpsc;
 
 use super::access::{
@@ -117,7 +117,7 @@ impl Restore {
         }
         let until = self.until()?;
         if let (Some(_), Until::Time(time), false) = (self.ago, until, self.in_place) {
-            let time = humantime::format_rfc3339_millis(kvdb_core::api::time::moment(time));
+            let time = humantime::format_rfc3339_millis(kvdb_engine::api::time::moment(time));
             note(&format!("to repeat this restore, replace --ago with --at {time}"));
         }
         match (&self.data, &self.bucket) {

@@ -4,8 +4,9 @@ use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use kvdb_backup::{Store, Timeline, Until, Verifier, is_data_of_node, verify_stopped};
-use kvdb_core::api::time::show_exactly;
+use kvdb_backup::store::Store;
+use kvdb_backup::{Timeline, Until, Verifier, is_data_of_node, verify_stopped};
+use kvdb_engine::api::time::show_exactly;
 
 use super::access::{
     Result, Selection, mebibytes, print_restored, read_timelines, restore_into, scratch,

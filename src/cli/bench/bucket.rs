@@ -5,17 +5,16 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 use futures::stream::{StreamExt, TryStreamExt};
-use kvdb_core::api::{NewBucket, paths};
+use kvdb_engine::api::{NewBucket, paths};
 use kvdb_replica::tls::ClientTls;
 
 use super::calls::{self, CallKind, CallSettings, PREFIX};
 use super::options::{Bench, Nodes, Work};
-use crate::bench::http::{Connection, Request};
-use crate::bench::{Random, Report};
+use crate::cli::bench::generator::http::{Connection, Request};
+use crate::cli::bench::generator::{Random, Report};
 use crate::cli::client::{self, Client, ClientError, ListOptions, ScriptMode};
-use crate::cli::terminal::connection;
 use crate::cli::terminal::error::CliError;
-use crate::cli::terminal::io;
+use crate::cli::terminal::{connection, io};
 
 /// The script that moves amounts between accounts.
 const TRANSFER: &str = include_str!("transfer.lua");

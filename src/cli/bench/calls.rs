@@ -3,13 +3,13 @@
 use std::fmt::Write;
 use std::sync::Arc;
 
-use kvdb_core::api::paths;
+use kvdb_engine::api::paths;
 use parking_lot::Mutex;
 
 use super::options::Work;
 use super::stages::Stages;
-use crate::bench::Random;
-use crate::bench::http::{LineGenerator, Request, RequestGenerator, Response};
+use crate::cli::bench::generator::Random;
+use crate::cli::bench::generator::http::{LineGenerator, Request, RequestGenerator, Response};
 
 /// Prefix of all keys that a benchmark writes.
 pub(super) const PREFIX: &str = "bench:";

@@ -5,6 +5,7 @@
 
 mod bucket;
 mod calls;
+pub mod generator;
 mod options;
 mod output;
 mod stages;
@@ -15,13 +16,11 @@ use parking_lot::Mutex;
 
 use self::bucket::BenchBucket;
 use self::calls::ClientCalls;
-use super::terminal::connection;
-use super::terminal::error::CliError;
-use super::terminal::io;
-use crate::bench::http::{Connection, HttpClient, LineClient};
-use crate::bench::{Plan, Progress, Report};
-
 pub(super) use self::options::{Bench, EXAMPLES};
+use super::terminal::error::CliError;
+use super::terminal::{connection, io};
+use crate::cli::bench::generator::http::{Connection, HttpClient, LineClient};
+use crate::cli::bench::generator::{Plan, Progress, Report};
 
 /// Runs the benchmark.
 pub(super) fn run(
@@ -99,13 +98,18 @@ fn run_plan(
             let calls = ClientCalls::new(&bucket.calls, base + index);
             Ok(HttpClient::new(connect(bucket, base + index).await?, calls))
         };
-        return crate::bench::run(plan, connect, progress);
+        return crate::cli::bench::generator::run(plan, connect, progress);
     }
     let connect = async |index| {
         let calls = ClientCalls::new(&bucket.calls, base + index);
         Ok(LineClient::new(connect(bucket, base + index).await?, bucket.scripts_path(), calls))
     };
-    crate::bench::run_streams(plan, usize::try_from(in_flight).unwrap_or(1), connect, progress)
+    crate::cli::bench::generator::run_streams(
+        plan,
+        usize::try_from(in_flight).unwrap_or(1),
+        connect,
+        progress,
+    )
 }
 
 /// Records the progress of one thread.

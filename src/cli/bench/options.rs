@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
-use crate::bench::{Pace, Plan};
+use crate::cli::bench::generator::{Pace, Plan};
 use crate::cli::terminal::error::CliError;
 
 pub(crate) const EXAMPLES: &str = "\
@@ -163,9 +163,10 @@ impl Bench {
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser;
+
     use super::*;
     use crate::cli::args::{Cli, Command};
-    use clap::Parser;
 
     fn parse(line: &str) -> Result<Bench, clap::Error> {
         match Cli::try_parse_from(line.split(' '))?.command {

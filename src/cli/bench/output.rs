@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::options::Bench;
 use super::stages::Stages;
-use crate::bench::{Progress, Report};
+use crate::cli::bench::generator::{Progress, Report};
 
 /// Time between two progress lines if stderr is not a terminal.
 const LINE_PERIOD: Duration = Duration::from_secs(5);

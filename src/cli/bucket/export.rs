@@ -8,21 +8,19 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use kvdb_backup::{Digest, EXPORT_FORMAT, Line, PolicyLine, default_rules};
-use kvdb_core::api::EXPORTED_SOURCE;
-use kvdb_core::api::time::moment;
-use kvdb_core::kv::index::Rules;
-use kvdb_core::kv::json;
-use kvdb_core::kv::limits::TTL_SECONDS_MAX;
-use kvdb_core::kv::migration::{MigrationState, Start};
-use kvdb_core::text::without_bom;
-
+use kvdb_engine::api::EXPORTED_SOURCE;
+use kvdb_engine::api::time::moment;
+use kvdb_engine::features::indexes::Rules;
+use kvdb_engine::features::indexes::migration::{MigrationState, Start};
+use kvdb_engine::values::json;
+use kvdb_engine::values::limits::TTL_SECONDS_MAX;
+use kvdb_rows::text::without_bom;
 use tokio::sync::mpsc;
 
 use super::imported_app::ImportedApp;
 use super::room::RoomCheck;
-use crate::cli::client::retry;
-use crate::cli::client::{Client, ScriptMode};
-use crate::cli::index::builds;
+use crate::cli::client::{Client, ScriptMode, retry};
+use crate::cli::indexes::builds;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{StatusLine, note, print};
 

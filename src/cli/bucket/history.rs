@@ -1,6 +1,6 @@
 //! `kvdb bucket history`: when which keys changed, to find the moment to go back to.
 
-use kvdb_core::api::time::moment;
+use kvdb_engine::api::time::moment;
 use serde::Deserialize;
 
 use crate::cli::client::{Client, ClientError, Entry};

@@ -6,14 +6,13 @@
 use std::io::ErrorKind;
 
 use kvdb_backup::PolicyLine;
-use kvdb_core::api::{NewBucket, PolicyChange};
-use kvdb_core::clock::random_name;
+use kvdb_engine::api::{NewBucket, PolicyChange};
+use kvdb_engine::clock::random_name;
 use serde::{Deserialize, Serialize};
 
 use super::export::{Lines, cut, fill, read_head};
 use super::journal::Journal;
-use crate::cli::client::retry;
-use crate::cli::client::{Client, ClientError};
+use crate::cli::client::{Client, ClientError, retry};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, unless_stopped};
 use crate::cli::terminal::table::print_record;

@@ -3,15 +3,14 @@
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use futures::future::try_join_all;
-use kvdb_core::api::app::{AppInfo, AppPush};
-use kvdb_core::api::jobs::{JobInfo, PutJob, SchedulerChange};
-use kvdb_core::kv::AppConfig;
-use kvdb_core::kv::index::Rules;
+use kvdb_engine::features::apps::api::{AppInfo, AppPush};
+use kvdb_engine::features::apps::app_config::AppConfig;
+use kvdb_engine::features::indexes::Rules;
+use kvdb_engine::features::jobs::api::{JobInfo, PutJob, SchedulerChange};
 
-use crate::cli::app::upload::Upload;
-use crate::cli::client::Client;
-use crate::cli::client::retry;
-use crate::cli::index::builds;
+use crate::cli::apps::upload::Upload;
+use crate::cli::client::{Client, retry};
+use crate::cli::indexes::builds;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::note;
 

@@ -10,8 +10,8 @@ mod rotate;
 pub(super) mod tokens;
 
 use clap::{Args, Subcommand};
-use kvdb_core::api::{BucketInfo, NewBucket, PolicyChange};
-use kvdb_core::clock::random_name;
+use kvdb_engine::api::{BucketInfo, NewBucket, PolicyChange};
+use kvdb_engine::clock::random_name;
 
 use self::import::Import;
 use super::data::batch::read_lines;
@@ -285,7 +285,7 @@ impl Bucket {
                         }
                         // A bucket that is being restored cannot be read, but it can be deleted.
                         Err(error)
-                            if error.code() == Some(kvdb_core::api::ErrorCode::Overloaded) =>
+                            if error.code() == Some(kvdb_engine::api::ErrorCode::Overloaded) =>
                         {
                             "all its keys".to_owned()
                         }

@@ -1,8 +1,8 @@
 //! Checks the disk space for the parts of an import that are not keys: files, jobs, scripts and indexes.
 
 use crate::cli::client::{BULK_BYTES_MIN, Client, ROOM_WAIT};
-use crate::cli::index::builds::POLL;
 use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::progress::POLL;
 
 /// The space is checked whenever this many more bytes of the export are read.
 const UNCHECKED_BYTES_MAX: usize = 256 << 10;

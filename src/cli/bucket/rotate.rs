@@ -1,9 +1,9 @@
 //! `kvdb bucket rotate`.
 
 use clap::Args;
-use kvdb_core::api::Applied;
-use kvdb_core::api::access::KeyRotation;
-use kvdb_core::clock::random_name;
+use kvdb_engine::api::Applied;
+use kvdb_engine::api::access::KeyRotation;
+use kvdb_engine::clock::random_name;
 
 use crate::cli::client::{Client, Retry};
 use crate::cli::terminal::error::CliError;

@@ -1,10 +1,10 @@
 //! `kvdb token …` and `kvdb cluster token …`: create, list and revoke tokens.
 
 use clap::Subcommand;
-use kvdb_core::api::access::NewNamedToken;
-use kvdb_core::api::{NewToken, TokenInfo};
-use kvdb_core::kv::Role;
-use kvdb_core::kv::token::is_id;
+use kvdb_engine::access::token::is_id;
+use kvdb_engine::api::access::NewNamedToken;
+use kvdb_engine::api::{NewToken, TokenInfo};
+use kvdb_engine::policy::role::Role;
 
 use crate::cli::client::{Client, ClientError};
 use crate::cli::terminal::error::CliError;
@@ -175,9 +175,9 @@ async fn list(client: &Client, bucket: Option<&str>, json: bool) -> Result<()> {
     }
     let row = |info: TokenInfo| {
         let TokenInfo { id, name, prefix, permissions, expires_at, last_used } = info;
-        let last_used = last_used.map(time::show).unwrap_or_default();
+        let last_used = last_used.map(kvdb_engine::api::time::show).unwrap_or_default();
         let (permissions, name) = (permissions.join(","), name.unwrap_or_default());
-        vec![id, prefix, permissions, time::show(expires_at), last_used, name]
+        vec![id, prefix, permissions, kvdb_engine::api::time::show(expires_at), last_used, name]
     };
     let columns = ["id", "prefix", "permissions", "expires", "last_used", "name"];
     // Signed tokens have neither of the last two.

@@ -3,8 +3,9 @@
 use http::Method;
 use kvdb_client::Result;
 use kvdb_client::internal::transport::Request;
-use kvdb_core::api::access::{KeyRotation, NewNamedToken, Rotated};
-use kvdb_core::api::{TokenInfo, TokenMinted, paths};
+use kvdb_engine::access::rotation::Rotated;
+use kvdb_engine::api::access::{KeyRotation, NewNamedToken};
+use kvdb_engine::api::{TokenInfo, TokenMinted, paths};
 
 use super::Client;
 

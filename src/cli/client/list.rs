@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, Method};
 use kvdb_client::internal::transport::{Transport, text};
 use kvdb_client::{ClientError, Result};
-use kvdb_core::api::paths;
+use kvdb_engine::api::paths;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Chunks, Client, ListOptions};
@@ -95,7 +95,7 @@ impl ListStream {
 }
 
 /// The revision that a read has seen.
-pub(super) fn revision(headers: &HeaderMap) -> Option<u64> {
+pub(crate) fn revision(headers: &HeaderMap) -> Option<u64> {
     text(headers, paths::REVISION)?.parse().ok()
 }
 

@@ -4,13 +4,9 @@
 //! and retries. `types.rs` has the options of calls and the answers that are more than a text.
 
 mod access;
-mod app;
 mod backup;
-mod coordination;
-mod indexes;
-mod jobs;
-mod list;
-mod moves;
+pub(super) mod list;
+mod owner;
 mod printed;
 mod relay;
 #[cfg(test)]
@@ -21,27 +17,27 @@ mod types;
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Method};
-use kvdb_client::internal::transport::{FOREIGN, Request, Transport, text};
-use kvdb_core::api::maintenance::{Compact, Compaction, TimeResets};
-use kvdb_core::api::usage::Usage;
-use kvdb_core::api::{
-    AddMember, BucketCreated, BucketInfo, Deleted, NewBucket, NewToken, PolicyChange, ScriptInfo,
-    ScriptMetrics, Status, TokenMinted, TransferLeader, Versions, paths,
-};
-use kvdb_replica::tls::ClientTls;
-
-pub use self::app::LogQuery;
-pub use self::backup::{Chunks, Parts};
-pub use self::indexes::{IndexPage, IndexQuery};
-pub use self::jobs::JobQuery;
-pub use self::list::ListStream;
-pub(crate) use self::transactions::{BULK_BYTES_MIN, ROOM_WAIT};
-pub use self::types::{Entry, ListFormat, ListOptions, ScriptMode};
 pub use kvdb_client::internal::transport::parse_urls;
+use kvdb_client::internal::transport::{FOREIGN, Request, Transport, text};
 pub use kvdb_client::internal::{Event, Retry, Watch, retry};
 pub use kvdb_client::{
     Bucket, ClientError, Condition, Lease, LockOptions, Lost, Response, Result, Value, WriteOptions,
 };
+use kvdb_engine::api::maintenance::{Compact, Compaction, TimeResets};
+use kvdb_engine::api::usage::Usage;
+use kvdb_engine::api::{
+    AddMember, BucketCreated, BucketInfo, NewBucket, NewToken, PolicyChange, ScriptInfo,
+    ScriptMetrics, Status, TokenMinted, TransferLeader, Versions, paths,
+};
+use kvdb_engine::operations::prefix::Deleted;
+use kvdb_engine::values::response;
+use kvdb_replica::tls::ClientTls;
+
+pub use self::backup::{Chunks, Parts};
+pub use self::list::ListStream;
+pub use self::owner::LogQuery;
+pub(crate) use self::transactions::{BULK_BYTES_MIN, ROOM_WAIT};
+pub use self::types::{Entry, ListFormat, ListOptions, ScriptMode};
 
 /// The media type of scripts.
 const SOURCE: &str = "text/plain";
@@ -51,12 +47,12 @@ const FORM: &str = "application/x-www-form-urlencoded";
 /// A client of a cluster; cheap to clone.
 #[derive(Clone)]
 pub struct Client {
-    transport: Transport,
-    key: Option<String>,
-    admin_key: Option<String>,
-    idempotency_key: Option<String>,
+    pub(crate) transport: Transport,
+    pub(crate) key: Option<String>,
+    pub(crate) admin_key: Option<String>,
+    pub(crate) idempotency_key: Option<String>,
     /// The options that name the certificates, which printed commands repeat.
-    tls_options: String,
+    pub(crate) tls_options: String,
 }
 
 impl Client {
@@ -306,7 +302,7 @@ impl Client {
         self.put_source(bucket, name, (source, SOURCE), mode).await
     }
 
-    /// The same with a media type, such as [`EXPORTED_SOURCE`](kvdb_core::api::EXPORTED_SOURCE).
+    /// The same with a media type, such as [`EXPORTED_SOURCE`](kvdb_engine::api::EXPORTED_SOURCE).
     pub async fn put_source(
         &self,
         bucket: &str,
@@ -488,7 +484,7 @@ impl Client {
         self.transport.read_json(request).await
     }
 
-    fn request(&self, method: Method, path_and_query: &str) -> Request {
+    pub(crate) fn request(&self, method: Method, path_and_query: &str) -> Request {
         let idempotency_key = self.idempotency_key.clone().filter(|_| method != Method::GET);
         Request {
             method,
@@ -500,7 +496,7 @@ impl Client {
         }
     }
 
-    fn admin(&self, method: Method, path: &str) -> Request {
+    pub(crate) fn admin(&self, method: Method, path: &str) -> Request {
         Request { key: self.admin_key.clone(), ..self.request(method, path) }
     }
 }
@@ -524,10 +520,10 @@ fn pairs(parameters: &[(String, String)]) -> String {
     pairs.join("&")
 }
 
-fn warnings(response: &Response) -> Vec<String> {
+pub(crate) fn warnings(response: &Response) -> Vec<String> {
     response
         .headers
-        .get_all(paths::WARNING)
+        .get_all(response::WARNING)
         .iter()
         .flat_map(|text| text.to_str().map(str::to_owned))
         .collect()

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvdb_client::internal::transport::REDIRECTS_MAX;
-use kvdb_core::api::Applied;
+use kvdb_engine::api::Applied;
 use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};

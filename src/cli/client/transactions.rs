@@ -6,7 +6,7 @@ use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderName, Method};
 use kvdb_client::internal::transport::Request;
-use kvdb_core::api::paths;
+use kvdb_engine::api::paths;
 
 use super::{Client, ClientError, Result, bucket_path};
 

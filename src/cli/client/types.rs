@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use kvdb_client::internal::{decode, item_bytes};
-use kvdb_core::api::{KeyValue, paths};
+use kvdb_engine::api::{KeyValue, paths};
 use serde::de;
 use serde_json::value::RawValue;
 

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
-use kvdb_core::api::time;
-use kvdb_core::error::Error;
+use kvdb_engine::api::time;
 use kvdb_node::config::OwnId;
 use kvdb_replica::tls::{ANY_NODE, Authority, Details, Issued, PEER_NAME, node_name, read_details};
+use kvdb_rows::error::Error;
 
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, print};

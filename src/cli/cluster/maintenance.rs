@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use kvdb_core::api::maintenance::{Compact, Compaction, TimeReset};
+use kvdb_engine::api::maintenance::{Compact, Compaction, TimeReset};
+use kvdb_engine::api::time::show;
 
 use crate::cli::client::Client;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{StatusLine, note, print};
-use crate::cli::terminal::time::show;
 
 const POLL: Duration = Duration::from_millis(500);
 /// A member that reports no compaction for this time has stopped or restarted.

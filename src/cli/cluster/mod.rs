@@ -8,13 +8,13 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use clap::Subcommand;
-use kvdb_core::api::{BackupStatus, Health, MemberStatus, MemberVersion, Status, Versions};
+use kvdb_engine::api::time::show;
+use kvdb_engine::api::{BackupStatus, Health, MemberStatus, MemberVersion, Status, Versions};
 
 use super::bucket::tokens::ClusterToken;
 use super::terminal::error::CliError;
 use super::terminal::io::{note, print, print_json};
 use super::terminal::table::aligned;
-use super::terminal::time::show;
 use crate::cli::client::Client;
 
 /// Time for the leader to add what only it knows to a status.
@@ -348,7 +348,7 @@ fn members_text(status: &Status) -> String {
 
 #[cfg(test)]
 mod tests {
-    use kvdb_core::api::DataState;
+    use kvdb_engine::api::DataState;
 
     use super::*;
 

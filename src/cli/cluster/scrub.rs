@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use kvdb_core::api::{DataState, MemberStatus, Status};
-use kvdb_core::progress::SCRUB;
+use kvdb_engine::api::{DataState, MemberStatus, Status};
+use kvdb_rows::progress::SCRUB;
 
 use crate::cli::client::Client;
 use crate::cli::terminal::error::CliError;

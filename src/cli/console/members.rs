@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use kvdb_core::api::Status;
+use kvdb_engine::api::Status;
 use parking_lot::Mutex;
 
 use crate::cli::client::Client;

@@ -21,9 +21,9 @@ use http::header::{
 };
 use http::uri::Authority;
 use http::{HeaderMap, HeaderValue, StatusCode};
-use kvdb_core::api::address::is_loopback;
-use kvdb_core::api::{Applied, ErrorBody, ErrorDetail, paths};
-use kvdb_core::clock::random_name;
+use kvdb_engine::api::address::is_loopback;
+use kvdb_engine::api::{Applied, ErrorBody, ErrorDetail, paths};
+use kvdb_engine::clock::random_name;
 use serde_json::json;
 use subtle::ConstantTimeEq;
 use tokio::net::TcpListener;

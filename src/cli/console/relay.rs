@@ -4,7 +4,7 @@ use axum::body::{Body, to_bytes};
 use axum::extract::Request;
 use axum::response::Response;
 use http::{HeaderMap, HeaderName, StatusCode};
-use kvdb_core::api::Applied;
+use kvdb_engine::api::Applied;
 
 use super::error;
 use super::members::Members;

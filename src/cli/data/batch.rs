@@ -9,8 +9,8 @@ use std::process::ExitCode;
 
 use bytes::Bytes;
 use clap::Args;
-use kvdb_core::api::data::check_one_line;
-use kvdb_core::api::{Applied, BatchResponse};
+use kvdb_engine::api::data::check_one_line;
+use kvdb_engine::api::{Applied, BatchResponse};
 use tokio::sync::mpsc;
 
 use crate::cli::client::{Client, ClientError, Retry};

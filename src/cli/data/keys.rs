@@ -178,7 +178,7 @@ fn print_info(value: &Value) -> Result<()> {
     let ttl = value.expires_at.map(time::seconds_until);
     print_record(&[
         ("version", value.version.map(|version| version.to_string()).unwrap_or_default()),
-        ("expires", value.expires_at.map_or("never".to_owned(), time::show)),
+        ("expires", value.expires_at.map_or("never".to_owned(), kvdb_engine::api::time::show)),
         ("ttl", ttl.map_or("-".to_owned(), |ttl| ttl.to_string())),
         ("type", value.content_type.clone().unwrap_or_default()),
         ("bytes", value.bytes.len().to_string()),

@@ -6,7 +6,7 @@
 use std::ffi::OsString;
 
 use clap::Args;
-use kvdb_core::kv::limits::LIST_LIMIT_DEFAULT;
+use kvdb_engine::values::limits::LIST_LIMIT_DEFAULT;
 
 use super::printer::Printer;
 use crate::cli::client::{Client, Entry, ListFormat, ListOptions};

@@ -1,8 +1,11 @@
 //! Warns about rows and fields that an index would not see.
 
-use kvdb_core::kv::index::{Definition, Rules, Survey};
+use kvdb_engine::features::indexes::{Definition, IndexState, Rules, Survey};
 
 use super::rows::Row;
+use crate::cli::client::{Client, ClientError, retry};
+use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io::note;
 
 /// The findings for one index.
 pub(super) struct Coverage {
@@ -17,7 +20,29 @@ pub(super) struct Coverage {
 }
 
 impl Coverage {
-    pub(super) fn new(name: String, definition: Definition, rules: Rules) -> Self {
+    /// Begins one for each usable index of a bucket, if the caller may list them.
+    pub(super) async fn of_bucket(
+        client: &Client,
+        bucket: &str,
+        is_dry_run: bool,
+    ) -> Result<Vec<Self>, CliError> {
+        let indexes = match retry(async || client.indexes(bucket).await).await {
+            Ok(indexes) => indexes,
+            Err(ClientError::Refused { status: 401 | 403, .. }) if is_dry_run => {
+                note(
+                    "warning: the rows are not checked against indexes: listing those needs the secret key, or the role `indexes` or `deploy`",
+                );
+                Vec::new()
+            }
+            Err(error) if error.is_retryable() => return Err(error.into()),
+            // The next request reports any other problem.
+            Err(_) => Vec::new(),
+        };
+        let usable = indexes.into_iter().filter(|info| info.state != IndexState::Failed);
+        Ok(usable.map(|info| Coverage::new(info.name, info.definition, info.rules)).collect())
+    }
+
+    fn new(name: String, definition: Definition, rules: Rules) -> Self {
         let survey = Survey::new(&definition, rules);
         Coverage { name, definition, survey, has_accepted: false, skipped: None, rejected: None }
     }

@@ -1,9 +1,9 @@
 //! Reads tables as spreadsheets save them: with any common separator and line end, title rows and empty rows.
 
-use kvdb_core::text::BYTE_ORDER_MARK;
 use std::io::{Read, Write};
 
 use ::csv::{ByteRecord, ReaderBuilder, Trim};
+use kvdb_rows::text::BYTE_ORDER_MARK;
 
 use super::number;
 use super::quotes::{Quotes, State};

@@ -5,9 +5,9 @@ use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek};
 
-use kvdb_core::clock::wall_ms;
-use kvdb_core::kv::Key;
-use kvdb_core::kv::limits::{BATCH_OPERATIONS_MAX, TTL_SECONDS_MAX};
+use kvdb_engine::clock::wall_ms;
+use kvdb_engine::values::limits::{BATCH_OPERATIONS_MAX, TTL_SECONDS_MAX};
+use kvdb_rows::kv::Key;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 

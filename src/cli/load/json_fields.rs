@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use kvdb_core::kv::json::without_blanks;
+use kvdb_engine::values::json::without_blanks;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
@@ -116,7 +116,7 @@ fn below<'de>(name: &str, value: &'de str, path: Option<&str>) -> Result<&'de st
 }
 
 fn first_name(path: &str) -> (String, Option<&str>) {
-    match (kvdb_core::kv::index::quoted_name(path), path.split_once('.')) {
+    match (kvdb_engine::values::json::quoted_name(path), path.split_once('.')) {
         (Some((name, rest)), _) => (name, rest.strip_prefix('.')),
         (None, Some((name, rest))) => (name.to_owned(), Some(rest)),
         (None, None) => (path.to_owned(), None),

@@ -26,7 +26,6 @@ mod wrapped;
 
 use clap::Args;
 use futures::stream::{FuturesOrdered, StreamExt};
-use kvdb_core::kv::index::IndexState;
 
 use self::coverage::Coverage;
 use self::input::Input;
@@ -140,19 +139,8 @@ impl Load {
         report(&self.summary(&done))
     }
 
-    async fn indexes(&self, target: &Target<'_>) -> Result<Vec<Coverage>> {
-        let indexes = target.indexes().await?;
-        if indexes.is_none() && self.dry_run {
-            note(
-                "warning: the rows are not checked against indexes: listing those needs the secret key, or the role `indexes` or `deploy`",
-            );
-        }
-        let usable = indexes.into_iter().flatten().filter(|info| info.state != IndexState::Failed);
-        Ok(usable.map(|info| Coverage::new(info.name, info.definition, info.rules)).collect())
-    }
-
     async fn check(&self, input: &Input, target: &Target<'_>) -> Result<Tally> {
-        let mut indexes = self.indexes(target).await?;
+        let mut indexes = Coverage::of_bucket(target.client, target.bucket, self.dry_run).await?;
         let (mut batches, progress) = (input.read(true)?, StatusLine::alone());
         let (mut tally, mut first, mut largest) = (Tally::default(), None, None::<Row>);
         let mut vacancy = Vacancy::default();

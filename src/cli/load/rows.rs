@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use encoding_rs::Encoding;
-use kvdb_core::api::logs::one_line;
+use kvdb_engine::api::logs::one_line;
 
 use super::template::Template;
 use crate::cli::terminal::time::seconds;

@@ -3,14 +3,12 @@
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use kvdb_core::api::{ErrorReason, KeyValue};
-use kvdb_core::kv::Results;
-use kvdb_core::kv::index::IndexInfo;
+use kvdb_engine::api::{ErrorReason, KeyValue};
+use kvdb_engine::operations::batch::Results;
 use serde::de::IgnoredAny;
 
 use super::rows::{Expiry, Row, excerpt};
-use crate::cli::client::retry;
-use crate::cli::client::{Client, ClientError, Entry, ListOptions};
+use crate::cli::client::{Client, ClientError, Entry, ListOptions, retry};
 use crate::cli::terminal::error::CliError;
 
 type Result<T> = std::result::Result<T, CliError>;
@@ -49,17 +47,6 @@ pub(super) struct Target<'t> {
 }
 
 impl Target<'_> {
-    /// Lists the bucket's indexes; `None` if the caller may not.
-    pub(super) async fn indexes(&self) -> Result<Option<Vec<IndexInfo>>> {
-        match retry(async || self.client.indexes(self.bucket).await).await {
-            Ok(indexes) => Ok(Some(indexes)),
-            Err(ClientError::Refused { status: 401 | 403, .. }) => Ok(None),
-            Err(error) if error.is_retryable() => Err(error.into()),
-            // The next request reports any other problem.
-            Err(_) => Ok(Some(Vec::new())),
-        }
-    }
-
     /// Returns true if a list shows that no key has this prefix.
     pub(super) async fn is_vacant(&self, prefix: &[u8]) -> bool {
         let options =

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::io::Write;
 
-use kvdb_core::kv::key_parts;
+use kvdb_engine::values::key_parts;
 
 /// The argument of `--key-template`.
 #[derive(Clone, Debug)]

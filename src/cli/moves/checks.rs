@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use kvdb_core::api::ErrorCode;
-use kvdb_core::api::address::is_loopback;
-use kvdb_core::api::moves::{BucketStatus, MoveStatus};
+use kvdb_engine::api::ErrorCode;
+use kvdb_engine::api::address::is_loopback;
+use kvdb_engine::features::moves::api::{BucketStatus, MoveStatus};
 use tokio::time::timeout;
 
 use super::Result;
@@ -182,9 +182,9 @@ fn warnings<'s>(
 
 #[cfg(test)]
 mod tests {
-    use kvdb_core::api::moves::MoveSettings;
-    use kvdb_core::kv::placement::Birth;
-    use kvdb_core::kv::{BucketId, BucketMeta, Counts, Placement};
+    use kvdb_engine::features::moves::api::MoveSettings;
+    use kvdb_rows::kv::placement::Birth;
+    use kvdb_rows::kv::{BucketId, BucketMeta, Counts, Placement};
 
     use super::*;
 

@@ -2,10 +2,10 @@
 
 use std::cell::Cell;
 
-use kvdb_core::api::ErrorCode;
-use kvdb_core::api::moves::{BucketStatus, FetchRows, MoveStatus, Step};
-use kvdb_core::clock::ClockAndRandom;
-use kvdb_core::kv::placement::{Cursor, Destination, Move, Progress, State};
+use kvdb_engine::api::ErrorCode;
+use kvdb_engine::clock::ClockAndRandom;
+use kvdb_engine::features::moves::api::{BucketStatus, FetchRows, MoveStatus, Step};
+use kvdb_rows::kv::placement::{Cursor, Destination, Move, Progress, State};
 
 use super::Result;
 use super::patience::{Patience, wait_for_backup};

@@ -1,9 +1,9 @@
 //! Ends a move without its target: `--abort --force` and `--finish --force`.
 
 use futures::future::try_join_all;
-use kvdb_core::api::ErrorCode;
-use kvdb_core::api::moves::{MoveStatus, Step};
-use kvdb_core::kv::placement::{Move, Placement, State};
+use kvdb_engine::api::ErrorCode;
+use kvdb_engine::features::moves::api::{MoveStatus, Step};
+use kvdb_rows::kv::placement::{Move, Placement, State};
 
 use super::Result;
 use super::driver::{Mover, of_target, rejects_key};

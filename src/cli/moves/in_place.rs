@@ -2,12 +2,13 @@
 
 use std::path::Path;
 
-use kvdb_core::api::moves::{BucketStatus, Step};
-use kvdb_core::clock::ClockAndRandom;
-use kvdb_core::kv::moves::copy::{self, Load};
-use kvdb_core::kv::placement::{Birth, Cursor, Point, State};
-use kvdb_core::kv::{BucketId, BucketMeta, BucketName, SharedView, store};
+use kvdb_engine::clock::ClockAndRandom;
+use kvdb_engine::features::moves::api::{BucketStatus, Step};
+use kvdb_engine::features::moves::copy;
+use kvdb_engine::features::moves::copy::Load;
 use kvdb_replica::storage::{self, DataDir, Tuning};
+use kvdb_rows::kv::placement::{Birth, Cursor, Point, State};
+use kvdb_rows::kv::{BucketId, BucketMeta, BucketName, SharedView, store};
 
 use super::Result;
 use super::checks::check_room;

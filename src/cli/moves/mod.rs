@@ -1,6 +1,7 @@
 //! `kvdb bucket move` and `kvdb restore --in-place`. Neither stores anything locally: when run again, they read where they are.
 
 mod checks;
+mod client;
 mod driver;
 mod forced;
 pub(super) mod in_place;

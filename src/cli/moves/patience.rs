@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use kvdb_core::api::ErrorCode;
+use kvdb_engine::api::ErrorCode;
 use tokio::time::{Instant, sleep};
 
 use super::Result;

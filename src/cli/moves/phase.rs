@@ -1,7 +1,7 @@
 //! Tells from the states of both clusters how far a move has come.
 
-use kvdb_core::api::moves::{BucketStatus, MoveStatus};
-use kvdb_core::kv::placement::{Move, Placement, State};
+use kvdb_engine::features::moves::api::{BucketStatus, MoveStatus};
+use kvdb_rows::kv::placement::{Move, Placement, State};
 
 use super::Result;
 use crate::cli::terminal::error::CliError;

@@ -6,13 +6,12 @@ use std::process::ExitCode;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use clap::Args;
-use kvdb_core::api::DryRun;
-use kvdb_core::api::app::DryRunRequest;
-use kvdb_core::api::jobs::target;
-use kvdb_core::api::paths::{self, CREDENTIALS};
-use kvdb_core::api::time::show;
-use kvdb_core::kv::ScriptName;
+use kvdb_engine::api::dry_run::DryRunRequest;
+use kvdb_engine::api::paths::CREDENTIALS;
+use kvdb_engine::api::time::show;
+use kvdb_engine::api::{DryRun, paths};
 use kvdb_engine::script;
+use kvdb_rows::kv::ScriptName;
 
 use crate::cli::client::{Client, Entry};
 use crate::cli::terminal::error::CliError;
@@ -98,10 +97,12 @@ impl Try {
         }
         let source = read(&self.file)?;
         let text = String::from_utf8_lossy(&source);
-        let rejection = script::check_source(&self.file, &text)
+        let rejection = script::tools::hazards::check_source(&self.file, &text)
             .err()
             .map(|error| format!("an upload would fail: {error}"));
-        for warning in rejection.into_iter().chain(script::describe_mistakes(&text)) {
+        for warning in
+            rejection.into_iter().chain(script::tools::mistakes::describe_mistakes(&text))
+        {
             note(&format!("warning: {warning}"));
         }
         let report = client.try_request(&self.bucket, &self.request(&source, &args)?).await?;
@@ -218,7 +219,7 @@ fn remarks(ran: &DryRun, writes: &[Entry], expiries: &[Option<u64>]) -> Vec<Stri
     let jobs = ran.jobs.iter().map(|write| match &write.job {
         Some(job) => format!(
             "it would schedule {} for {} as job {}",
-            target(job),
+            job.target(),
             show(job.at.unwrap_or_default()),
             write.id
         ),
@@ -291,7 +292,10 @@ mod tests {
             (5, 80_000, 30_000, true),
             (100, 900, 300, true),
         ] {
-            let line = kvdb_core::kv::LineCost { micros: line_micros, ..Default::default() };
+            let line = kvdb_engine::values::line_cost::LineCost {
+                micros: line_micros,
+                ..Default::default()
+            };
             let json = serde_json::json!({
                 "status": 200, "reads": [], "writes": [], "logs": [], "lines": [line, line],
                 "cost": {"fuel": fuel, "micros": total_micros, "memory": 0},

@@ -6,12 +6,12 @@ use std::io::IsTerminal;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand, ValueEnum};
-use kvdb_core::api::ScriptInfo;
-use kvdb_core::api::paths::REFUSED_WRITES;
+use kvdb_engine::api::ScriptInfo;
+use kvdb_engine::values::response::REFUSED_WRITES;
 
 use self::dry_run::{Try, check_names, parse};
-use super::app::jobs::note_orphans;
 use super::data::keys::IdempotencyArgs;
+use super::jobs::note_orphans;
 use super::terminal::error::CliError;
 use super::terminal::io::{note, print_json, print_line, print_lines, print_value, read};
 use super::terminal::table::{print_record, print_rows};
@@ -239,7 +239,7 @@ fn print_response(response: &Response) -> Result<ExitCode> {
         note(&format!("the script answered {}", response.status));
         if response
             .headers
-            .get(kvdb_core::api::paths::APPLIED)
+            .get(kvdb_engine::api::paths::APPLIED)
             .is_some_and(|applied| applied == "unknown")
         {
             note("an earlier attempt got no response, and may still be applied");
@@ -247,7 +247,7 @@ fn print_response(response: &Response) -> Result<ExitCode> {
         }
         return Ok(ExitCode::from(1));
     }
-    if response.headers.get(kvdb_core::api::paths::APPLIED).is_some_and(|applied| applied == "no")
+    if response.headers.get(kvdb_engine::api::paths::APPLIED).is_some_and(|applied| applied == "no")
         && response.status.is_success()
     {
         note("the script asked for an error status after its output, so nothing was written");

@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-use kvdb_core::api::{Applied, ErrorReason};
-use kvdb_core::error::Error;
+use kvdb_engine::api::{Applied, ErrorReason};
 use kvdb_replica::tls::Fault;
+use kvdb_rows::error::Error;
 
 use crate::cli::client::ClientError;
 

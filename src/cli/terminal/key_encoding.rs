@@ -5,9 +5,9 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 
 use clap::Args;
-use kvdb_core::api::paths;
-use kvdb_core::error::Error;
-use kvdb_core::kv::BucketName;
+use kvdb_engine::api::paths;
+use kvdb_rows::error::Error;
+use kvdb_rows::kv::BucketName;
 use percent_encoding::percent_decode;
 
 use crate::cli::client::Entry;

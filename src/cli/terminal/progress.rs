@@ -40,3 +40,6 @@ impl ProgressLine {
         self.shown_at.set(Instant::now());
     }
 }
+
+/// The interval at which a command asks how far the cluster's work has come.
+pub(crate) const POLL: Duration = Duration::from_millis(100);

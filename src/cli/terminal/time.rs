@@ -2,8 +2,7 @@
 
 use std::time::SystemTime;
 
-use kvdb_core::api::time::moment;
-pub(crate) use kvdb_core::api::time::show;
+use kvdb_engine::api::time::moment;
 
 /// Reads seconds, or a duration with units such as `1h 30m`.
 pub(crate) fn seconds(text: &str) -> Result<u64, String> {

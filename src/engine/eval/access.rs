@@ -1,10 +1,14 @@
 //! Decides if a caller may run a script, by the bucket's policy and by the rules of its app, if it has one.
 
-use kvdb_core::error::{Error, Missing, Result};
-use kvdb_core::kv::app::Callers;
-use kvdb_core::kv::{App, Credential, Grant, Transaction, authority, grant};
+use kvdb_rows::error::{Error, Missing, Result};
 
+use crate::access::authority;
+use crate::access::authority::grant;
+use crate::features::apps::{App, Callers};
+use crate::policy::Credential;
+use crate::policy::permission::Grant;
 use crate::script::ScriptCall;
+use crate::transaction::Transaction;
 
 /// The terms on which a call runs.
 pub(super) struct Access {

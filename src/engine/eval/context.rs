@@ -4,20 +4,22 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use kvdb_core::error::{Error, Failure, Result};
-use kvdb_core::kv::coordination::Exemptions;
-use kvdb_core::kv::size::{Size, Unit};
-use kvdb_core::kv::{
-    BucketId, BucketMeta, Command, CommandId, Effect, Finished, Overlay, Replaced, Response,
-    SharedView, Transaction, idempotency,
-};
-use kvdb_core::mutant::{self, Mutant};
+use kvdb_rows::error::{Error, Failure, Result};
+use kvdb_rows::kv::{BucketId, BucketMeta, Command, CommandId, Effect, Replaced, SharedView};
+use kvdb_rows::mutant;
+use kvdb_rows::mutant::Mutant;
 
 use super::diagnostics::stats::Stats;
 use super::output::{Evaluation, Output, StepResult, Written};
-use super::queues;
 use super::request::Request;
-use crate::script::{self, Entropy, PreparedCall, Report, Suspension, Vm, Watchdog};
+use crate::operations::idempotency;
+use crate::script;
+use crate::script::suspension::Suspension;
+use crate::script::{Entropy, PreparedCall, Report, Vm, Watchdog};
+use crate::transaction::overlay::Overlay;
+use crate::transaction::{Finished, Transaction};
+use crate::values::response::Response;
+use crate::values::size::{Size, Unit};
 
 /// The limits that a leader enforces.
 #[derive(Clone)]
@@ -39,7 +41,7 @@ impl Limits {
 
     /// Fails if a transaction makes a bucket larger than its policy or this node allows.
     pub fn check_quotas(&self, txn: &mut Transaction) -> Result<()> {
-        let exemptions = Exemptions::of(txn)?;
+        let exemptions = txn.quota_exemptions()?;
         let before = Size::from(txn.counts_before());
         let after = Size::from(txn.counts());
         if after.keys <= before.keys && after.bytes <= before.bytes {
@@ -83,7 +85,7 @@ pub struct Context<'c> {
 }
 
 /// The end of a run that has not failed.
-pub(super) enum Ran {
+pub(crate) enum Ran {
     Responded(Response),
     /// The command has this effect instead of the transaction's writes.
     WithEffect(Response, Effect),
@@ -99,7 +101,7 @@ impl Context<'_> {
     }
 
     /// Makes the command that follows those of the overlay.
-    pub(super) fn command(
+    pub(crate) fn command(
         &self,
         overlay: &Overlay,
         now: u64,
@@ -118,7 +120,7 @@ impl Context<'_> {
     }
 
     /// Runs a script once. The transaction moves into the report, and the caller must put it back.
-    pub(super) fn run(
+    pub(crate) fn run(
         &mut self,
         txn: &mut Transaction,
         prepared: &PreparedCall,
@@ -132,11 +134,6 @@ impl Context<'_> {
         let report =
             vm.run(prepared, std::mem::replace(txn, placeholder), Rc::clone(&self.watchdog));
         Ok((report, begun.elapsed()))
-    }
-
-    /// Counts a failed call against the jobs that it has taken, once its writes are discarded.
-    pub(super) fn count_failure(&self, txn: &mut Transaction) -> Result<()> {
-        queues::count_failure(txn, &**self.view, self.stats)
     }
 
     /// Ends a transaction. There is a command if anything was written, or if the request has treated a row as expired.

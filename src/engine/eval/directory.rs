@@ -1,14 +1,17 @@
 //! Creates and deletes buckets. A creation runs in the directory's queue, so two creations of one name are ordered.
 
-use kvdb_core::error::{Error, Failure, Result};
-use kvdb_core::kv::{
-    BucketName, Credential, Effect, Finished, Operation, PolicyPatch, Response, Row, Transaction,
-    Write, grant, idempotency,
-};
+use kvdb_rows::error::{Error, Failure, Result};
+use kvdb_rows::kv::{BucketName, Effect, Row, Write};
 
 use super::context::{Context, Ran};
 use super::output::{Evaluation, Output, Written};
 use super::retry;
+use crate::access::authority::grant;
+use crate::operations::idempotency;
+use crate::operations::operation::Operation;
+use crate::policy::{Credential, PolicyPatch};
+use crate::transaction::{Finished, Transaction};
+use crate::values::response::Response;
 
 /// The result of a creation.
 enum Created {

@@ -1,7 +1,8 @@
 //! Decides which ends of a script count as its failure, if no caller is there to judge that.
 
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::Response;
+use kvdb_rows::error::{Error, Result};
+
+use crate::values::response::Response;
 
 /// Maximum bytes of a script's output that its failure quotes.
 const OUTPUT_QUOTED_MAX: usize = 200;
@@ -12,7 +13,7 @@ pub fn is_node_failure(error: &Error) -> bool {
 }
 
 /// Fails unless a script that has no caller has completed.
-pub(super) fn check_status(response: &Response) -> Result<()> {
+pub(crate) fn check_status(response: &Response) -> Result<()> {
     if response.is_completed() {
         return Ok(());
     }

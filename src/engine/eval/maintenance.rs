@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use kvdb_core::error::Result;
-use kvdb_core::kv::{
-    Effect, Finished, Response, Row, Transaction, Write, coordination, expiry, jobs,
-};
+use kvdb_rows::error::Result;
+use kvdb_rows::kv::{Effect, Row, Write};
 
 use super::context::Context;
 use super::diagnostics::logs::{LogKind, Logged};
 use super::failure::is_node_failure;
 use super::output::{Evaluation, Output, StepResult, Written};
 use super::request::Maintenance;
-use super::triggers;
+use crate::operations::expiry;
+use crate::transaction::{Finished, Transaction};
+use crate::values::response::Response;
 
 /// The expired rows or jobs that one step of a reset changes.
 const RESET_ROWS: usize = 400;
@@ -38,7 +38,7 @@ pub(super) fn run(
             }
         },
         Maintenance::SetClockDoubt(doubts) => {
-            let time = doubts.then(|| kvdb_core::encoding::encode_shared(&txn.clock())).transpose();
+            let time = doubts.then(|| kvdb_rows::encoding::encode_shared(&txn.clock())).transpose();
             let row = time.and_then(|time| txn.put_row(Row::clock_doubt(), time));
             (row.map(|()| None), Effect::Write)
         }
@@ -85,12 +85,7 @@ fn prepare_reset(
     match expiry::has_backlog(txn) {
         Ok(true) => sweep(cx, txn, RESET_ROWS, postponed).map(|_| Some(Effect::Sweep as EffectOf)),
         Err(_) => expiry::retry_postponed(txn, 1).map(|()| Some(Effect::Sweep as EffectOf)),
-        Ok(false) => {
-            let has_more = coordination::jobs::reset_times(txn, RESET_ROWS)?
-                || coordination::refill_limits(txn, RESET_ROWS)?
-                || jobs::reset_times(txn, RESET_ROWS)?;
-            Ok(has_more.then_some(Effect::Write))
-        }
+        Ok(false) => Ok(txn.reset_feature_times(RESET_ROWS)?.then_some(Effect::Write)),
     }
 }
 
@@ -102,7 +97,8 @@ fn sweep(
     postponed: &mut u64,
 ) -> Result<Option<u64>> {
     let next = expiry::sweep(txn, rows)?;
-    let accepted = triggers::fire(cx, txn, None)
+    let accepted = cx
+        .fire_triggers(txn, None)
         .and_then(|has_run| if has_run { cx.limits.check_quotas(txn) } else { Ok(()) });
     let Err(error) = accepted else { return Ok(next) };
     if is_node_failure(&error) {

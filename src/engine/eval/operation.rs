@@ -1,12 +1,14 @@
 //! Writes without a script.
 
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::coordination::call::stamp;
-use kvdb_core::kv::coordination::{self, Action, Call, Caller};
-use kvdb_core::kv::{Credential, Operation, Response, Transaction, grant};
+use kvdb_rows::error::{Error, Result};
 
 use super::context::{Context, Ran};
-use super::{retry, triggers};
+use super::retry;
+use crate::access::authority::grant;
+use crate::operations::operation::Operation;
+use crate::policy::Credential;
+use crate::transaction::Transaction;
+use crate::values::response::Response;
 
 /// Runs an operation with the permissions of a credential.
 pub(super) fn by_client(
@@ -45,37 +47,7 @@ pub(super) fn once(
         return Ok(Ran::Responded(response));
     }
     let response = Response { revision: txn.revision(), ..change(txn)? };
-    triggers::fire(cx, txn, None)?;
+    cx.fire_triggers(txn, None)?;
     retry::record(cx, txn, &response, None)?;
     cx.limits.check_quotas(txn).map(|()| Ran::Responded(response))
-}
-
-/// Runs a request for a lock, a queue or a rate limit.
-pub(super) fn coordinate(
-    cx: &Context<'_>,
-    txn: &mut Transaction,
-    call: &Call,
-    credential: &Credential,
-) -> Result<Ran> {
-    let (grant, revision) = (&grant(txn, credential)?, txn.revision());
-    if let Some(response) = retry::look_up(cx, txn)?.replay()? {
-        return Ok(Ran::Responded(response));
-    }
-    let caller = Caller {
-        grant,
-        now: txn.now(),
-        value_bytes_max: cx.limits.script.value_bytes,
-        stamp: &|time| stamp(time, revision, cx.request.seed),
-    };
-    let reply = coordination::run(txn, call, &caller)?;
-    let is_denial = reply.is_denial();
-    let response = Response { revision, ..reply.into_response(call.action)? };
-    if !is_denial {
-        retry::record(cx, txn, &response, None)?;
-    }
-    // The others add no job, and must work however full the bucket is, or no job could leave it.
-    if !(call.action.continues_lease() || call.action == Action::Take) {
-        cx.limits.check_quotas(txn)?;
-    }
-    Ok(Ran::Responded(response))
 }

@@ -1,11 +1,13 @@
 //! The result of evaluating a request.
 
-use kvdb_core::encoding;
-use kvdb_core::error::{Error, Failure};
-use kvdb_core::kv::{BucketId, BucketName, Command, Counts, Effect, Overlay, Response, Row, Write};
+use kvdb_rows::encoding;
+use kvdb_rows::error::{Error, Failure};
+use kvdb_rows::kv::{BucketId, BucketName, Command, Counts, Effect, Row, Write};
 
 use super::agenda::Wake;
-use crate::script::Suspension;
+use crate::script::suspension::Suspension;
+use crate::transaction::overlay::Overlay;
+use crate::values::response::Response;
 
 /// The result of a call: an answer, or an error with the revision at which it was judged.
 pub type CallResult = std::result::Result<Response, Failure>;
@@ -40,7 +42,7 @@ pub struct Written {
     /// The log entry to propose.
     pub command: Command,
     /// The command's change of the bucket's counts.
-    pub(super) delta: Counts,
+    pub(crate) delta: Counts,
 }
 
 /// The effect of a step that the leader took by itself.
@@ -62,7 +64,7 @@ pub enum StepResult {
 }
 
 impl Evaluation {
-    pub(super) fn new(overlay: Overlay, output: Output) -> Self {
+    pub(crate) fn new(overlay: Overlay, output: Output) -> Self {
         let wake = match &output {
             Output::Wrote(written, _) => Wake::of(&written.command.effect),
             _ => Wake::default(),

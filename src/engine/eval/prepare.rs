@@ -2,12 +2,15 @@
 
 use std::sync::Arc;
 
-use kvdb_core::error::{Error, Missing, Result};
-use kvdb_core::kv::{Credential, Grant, Script, Transaction};
+use kvdb_rows::error::{Error, Missing, Result};
+use kvdb_rows::kv::Script;
 
 use super::access::{self, Access};
 use super::diagnostics::failures::Caller;
+use crate::policy::Credential;
+use crate::policy::permission::Grant;
 use crate::script::{PreparedCall, ScriptCall};
+use crate::transaction::Transaction;
 
 /// Prepares a call of a script, or of an app's `main`.
 pub fn prepare<'c>(
@@ -25,7 +28,7 @@ pub fn prepare<'c>(
 }
 
 /// Prepares a call that the leader makes by itself, with the owner's permissions.
-pub(super) fn prepare_unattended(
+pub(crate) fn prepare_unattended(
     call: ScriptCall,
     seed: u64,
     txn: &mut Transaction,

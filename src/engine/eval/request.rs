@@ -2,15 +2,22 @@
 
 use std::sync::Arc;
 
-use kvdb_core::error::Result;
-use kvdb_core::kv::coordination::Call;
-use kvdb_core::kv::{
-    BucketName, Credential, HostName, IdempotencyKey, NamedToken, Operation, PolicyPatch, jobs,
-    moves,
-};
+use kvdb_rows::error::Result;
+use kvdb_rows::kv::BucketName;
 
-use super::job_step::{Action, BatchTime, Step};
-use crate::script::{Entropy, Fetch, HashCost, PasswordInput, ScriptCall};
+use super::batch_time::BatchTime;
+use crate::access::named_token::NamedToken;
+use crate::features::coordination::Call;
+use crate::features::jobs::request::{Action, Step};
+use crate::features::{jobs, moves};
+use crate::operations::hosts::HostName;
+use crate::operations::idempotency::IdempotencyKey;
+use crate::operations::operation::Operation;
+use crate::outbound::exchange;
+use crate::policy::{Credential, PolicyPatch};
+use crate::script::suspension::fetch::Fetch;
+use crate::script::suspension::password::{HashCost, PasswordInput};
+use crate::script::{Entropy, ScriptCall};
 
 /// A request with everything that it needs to run, and to run again.
 #[derive(Clone)]
@@ -29,7 +36,7 @@ pub struct Request {
 #[derive(Clone, Debug)]
 pub enum BucketRequest {
     /// A change without a script. Its triggers log under the ID of its request.
-    Operation(Operation, Credential, Option<kvdb_core::kv::TraceContext>),
+    Operation(Operation, Credential, Option<crate::values::trace_context::TraceContext>),
     /// Such a change by a bulk copy for which the disks have no room. It fails, unless it is the retry of one that was applied.
     WithoutRoom(Operation, Credential),
     /// A script call.
@@ -141,9 +148,10 @@ impl Request {
     }
 
     /// Keeps the response to a fetch for the next run.
-    pub fn add_response(&mut self, fetch: Fetch, response: jobs::Response) {
+    pub fn add_response(&mut self, fetch: Fetch, response: exchange::Response) {
         if let Some(call) = self.script_mut() {
-            let response = jobs::Response { idempotency_key: fetch.send.key.clone(), ..response };
+            let response =
+                exchange::Response { idempotency_key: fetch.send.key.clone(), ..response };
             call.resumed.fetched.push(Arc::new((fetch, response)));
         }
     }

@@ -8,16 +8,20 @@
 //!   [`respond_to_signed`]. The header names that count as signatures are in `kv/calls/idempotency.rs`, and those that change
 //!   with each attempt in `script/observed/headers.rs`.
 
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::idempotency::{self, Lookup, SignedRetry};
-use kvdb_core::kv::{IdempotencyKey, Response, Transaction};
+use kvdb_rows::error::{Error, Result};
 use smol_str::SmolStr;
 
 use super::context::Context;
-use crate::script::{Handoff, Observed, Report, ScriptCall, Suspension};
+use crate::operations::idempotency;
+use crate::operations::idempotency::{IdempotencyKey, Lookup, SignedRetry};
+use crate::script::observed::Observed;
+use crate::script::suspension::Suspension;
+use crate::script::{Handoff, Report, ScriptCall};
+use crate::transaction::Transaction;
+use crate::values::response::Response;
 
 /// Finds the record of an earlier attempt. If there is none, it checks that the bucket has room for one.
-pub(super) fn look_up(cx: &Context<'_>, txn: &mut Transaction) -> Result<Lookup> {
+pub(crate) fn look_up(cx: &Context<'_>, txn: &mut Transaction) -> Result<Lookup> {
     let Some(key) = &cx.request.idempotency_key else { return Ok(Lookup::New) };
     let found = idempotency::find_response(txn, key)?;
     if found == Lookup::New {
@@ -27,7 +31,7 @@ pub(super) fn look_up(cx: &Context<'_>, txn: &mut Transaction) -> Result<Lookup>
 }
 
 /// Records the response of a request that has completed. `observed` is set for a script.
-pub(super) fn record(
+pub(crate) fn record(
     cx: &Context<'_>,
     txn: &mut Transaction,
     response: &Response,

@@ -2,17 +2,21 @@
 
 use std::time::Duration;
 
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::idempotency::Lookup;
-use kvdb_core::kv::{Credential, Response, Transaction};
+use kvdb_rows::error::{Error, Result};
 
 use super::access::check_caller;
 use super::context::{Context, Ran};
 use super::diagnostics::failures::Caller;
 use super::diagnostics::stats::Run;
 use super::prepare::prepare;
-use super::{queues, retry, triggers};
-use crate::script::{Observe, Report, ScriptCall, Suspension};
+use super::retry;
+use crate::operations::idempotency::Lookup;
+use crate::policy::Credential;
+use crate::script::observed::Observe;
+use crate::script::suspension::Suspension;
+use crate::script::{Report, ScriptCall};
+use crate::transaction::Transaction;
+use crate::values::response::Response;
 
 /// Runs a client's call: looks for the record of an earlier attempt, prepares the call, runs it, and finishes it.
 pub(super) fn call(
@@ -67,7 +71,7 @@ pub(super) fn prefetch(
         _ => {
             let mut txn = cx.run(txn, &prepared)?.0.txn;
             txn.is_prefetch = true;
-            triggers::fire(cx, &mut txn, Some(&prepared.call.name)).map(drop)
+            cx.fire_triggers(&mut txn, Some(&prepared.call.name)).map(drop)
         }
     }
 }
@@ -81,11 +85,11 @@ pub(super) fn finish(
     mut report: Report,
     took: Duration,
 ) -> Result<Response> {
-    let fired = triggers::fire(cx, &mut report.txn, Some(&call.name)).map(drop);
+    let fired = cx.fire_triggers(&mut report.txn, Some(&call.name)).map(drop);
     if let Err(error) = &fired {
         report.result = Err(error.clone());
     }
-    if let Err(error) = queues::note_failed_takes(call, &mut report, fired.is_err()) {
+    if let Err(error) = report.note_failed_takes(call, fired.is_err()) {
         report.result = Err(error);
     }
     if fired != Err(Error::NotInMemory) {

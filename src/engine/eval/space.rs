@@ -6,10 +6,11 @@
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::coordination::call::LOCK;
-use kvdb_core::kv::placement::State;
-use kvdb_core::kv::{Effect, Table, Write};
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::kv::placement::State;
+use kvdb_rows::kv::{Effect, Table, Write};
+
+use crate::features::state;
 
 /// Maximum bytes that a deletion may write besides: its answer, recorded under an idempotency key.
 const RECORD_BYTES_MAX: usize = 4 << 10;
@@ -81,10 +82,7 @@ fn is_deletion(effect: &Effect) -> bool {
                     || (sets_policy && table == Table::Token)
             };
             // Releasing a lock restarts the TTL of the next place.
-            let is_place = |write: &Write| {
-                write.row.table == Table::Key
-                    && memchr::memmem::find(&write.row.name, LOCK.as_bytes()).is_some()
-            };
+            let is_place = |write: &Write| state::is_place_in_line(&write.row);
             let releases = writes.iter().any(|write| write.value.is_none() && is_place(write));
             let stored = writes
                 .iter()
@@ -104,7 +102,7 @@ fn is_deletion(effect: &Effect) -> bool {
                 && matches!(write.row.table, Table::Key | Table::Job | Table::Token)
         }),
         Effect::CreateBucket { .. } | Effect::Receive { .. } => false,
-        // A full cluster must be able to give a bucket away, and to roll a restore back. `services/moves.rs` limits the latter.
+        // A full cluster must be able to give a bucket away, and to roll a restore back. The server limits the latter.
         Effect::Place(placing) => !matches!(placing.placement.state, State::Incoming(..)),
     }
 }
@@ -112,9 +110,10 @@ fn is_deletion(effect: &Effect) -> bool {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use kvdb_core::kv::{BucketName, Key, Row};
+    use kvdb_rows::kv::{BucketName, Key, Row};
 
     use super::*;
+    use crate::features::coordination::call::LOCK;
 
     fn write(row: Row, value: Option<usize>) -> Write {
         Write { row, value: value.map(|bytes| vec![0; bytes].into()) }

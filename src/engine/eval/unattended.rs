@@ -1,15 +1,16 @@
 //! Runs the scripts of jobs and migrations, which have no caller.
 
-use kvdb_core::error::Result;
-use kvdb_core::kv::{Response, Transaction};
+use kvdb_rows::error::Result;
 
 use super::context::Context;
 use super::diagnostics::failures::Caller;
 use super::script::finish;
 use crate::script::PreparedCall;
+use crate::transaction::Transaction;
+use crate::values::response::Response;
 
 /// Runs a call that the leader makes by itself. It has no idempotency key, and never suspends.
-pub(super) fn call_unattended(
+pub(crate) fn call_unattended(
     cx: &mut Context<'_>,
     txn: &mut Transaction,
     (prepared, caller): &(PreparedCall, Caller<'_>),

@@ -1,7 +1,6 @@
 //! Arguments and results of the functions that scripts call.
 
 use bytes::Bytes;
-use kvdb_core::kv::Number;
 use mlua::{Lua, MultiValue, Table, Value};
 
 use super::luau::budget::OrMessage;
@@ -9,9 +8,10 @@ use super::luau::fallible::without_memory_limit;
 use super::luau::stack::raise;
 use super::numbers;
 use super::value::{self, type_name};
+use crate::values::number::Number;
 
 /// Reads a string argument. A number counts as its text.
-pub(super) fn string(
+pub(crate) fn string(
     lua: &Lua,
     function: &str,
     position: usize,
@@ -27,7 +27,7 @@ pub(super) fn string(
 }
 
 /// The Lua error for an argument of the wrong type.
-pub(super) fn wrong_type(
+pub(crate) fn wrong_type(
     lua: &Lua,
     function: &str,
     position: usize,
@@ -42,7 +42,7 @@ pub(super) fn wrong_type(
 }
 
 /// Reads a whole number. Text that is one counts, too: parameters of a request are always text.
-pub(super) fn whole(value: &Value) -> Option<i64> {
+pub(crate) fn whole(value: &Value) -> Option<i64> {
     let Value::String(text) = value else { return numbers::whole(value) };
     match Number::parse(&text.as_bytes()) {
         Ok(Number::Int(int)) => Some(int),
@@ -51,7 +51,7 @@ pub(super) fn whole(value: &Value) -> Option<i64> {
 }
 
 /// Reads a finite number, or its text.
-pub(super) fn finite(value: &Value) -> Option<f64> {
+pub(crate) fn finite(value: &Value) -> Option<f64> {
     let number = match value {
         Value::String(text) => Number::parse(&text.as_bytes()).ok()?,
         value => numbers::as_number(value)?,
@@ -63,17 +63,17 @@ pub(super) fn finite(value: &Value) -> Option<f64> {
 }
 
 /// The options of a function, which are the fields of its last argument.
-pub(super) struct Options<'a> {
-    pub(super) lua: &'a Lua,
-    pub(super) function: &'static str,
+pub(crate) struct Options<'a> {
+    pub(crate) lua: &'a Lua,
+    pub(crate) function: &'static str,
     /// The options that the function has.
-    pub(super) names: &'static [&'static str],
+    pub(crate) names: &'static [&'static str],
 }
 
 impl Options<'_> {
     /// Calls `read` with name and value of each option. It returns what it wants instead if a value has the
     /// wrong type. This is a Lua error, and so is an option that does not exist.
-    pub(super) fn for_each(
+    pub(crate) fn for_each(
         &self,
         position: usize,
         options: &Value,
@@ -135,7 +135,7 @@ fn shown(value: &Value) -> String {
 const NAME_BYTES_MAX: usize = 4096;
 
 /// The text of a string value, such as the name of a field; `None` for any other value. A huge one is truncated.
-pub(super) fn string_or_none(value: &Value) -> Option<String> {
+pub(crate) fn string_or_none(value: &Value) -> Option<String> {
     let bytes = value.as_string()?.as_bytes();
     let bytes = bytes.get(..NAME_BYTES_MAX).unwrap_or(&bytes);
     // The lossy conversion is several times slower, even for valid text.
@@ -145,14 +145,14 @@ pub(super) fn string_or_none(value: &Value) -> Option<String> {
 }
 
 /// Makes a Lua string.
-pub(super) fn lua_string(lua: &Lua, text: impl AsRef<[u8]>) -> mlua::Result<Value> {
+pub(crate) fn lua_string(lua: &Lua, text: impl AsRef<[u8]>) -> mlua::Result<Value> {
     let text = text.as_ref();
     without_memory_limit(lua, text.len(), || lua.create_string(text)).map(Value::String)
 }
 
 /// The results of a function that returns a value, or nil and an error message. There is only one result if
 /// all is well, so that `kvdb.say(f(x))` prints just the value.
-pub(super) fn value_or_message(lua: &Lua, result: OrMessage<Value>) -> mlua::Result<MultiValue> {
+pub(crate) fn value_or_message(lua: &Lua, result: OrMessage<Value>) -> mlua::Result<MultiValue> {
     let results = match result {
         Ok(value) => vec![value],
         Err(error) => vec![Value::Nil, lua_string(lua, error)?],

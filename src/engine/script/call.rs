@@ -4,11 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::app::cache_rules::CacheRule;
-use kvdb_core::kv::{
-    BucketId, Grant, LineCost, Response, Script, ScriptName, Secrets, TraceContext, Transaction,
-};
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::kv::{BucketId, Script, ScriptName};
 use serde::Serialize;
 use smol_str::SmolStr;
 
@@ -18,6 +15,12 @@ use super::observed::{Observe, Observed};
 use super::random::Entropy;
 use super::rejected_writes::RejectedWrites;
 use super::suspension::{Resumed, Suspension};
+use crate::policy::permission::Grant;
+use crate::secrets::mask::Secrets;
+use crate::transaction::Transaction;
+use crate::values::line_cost::LineCost;
+use crate::values::response::Response;
+use crate::values::trace_context::TraceContext;
 
 /// The variable with the client's address, which no parameter can set.
 pub const REMOTE_ADDR: &str = "remote_addr";
@@ -131,19 +134,6 @@ impl ScriptCall {
             kind: CallKind::Request,
             observe: Observe::Nothing,
         }
-    }
-
-    /// Removes the parts of the request that are not in the key of a cached path.
-    pub fn restrict(&mut self, rule: &CacheRule) {
-        Arc::make_mut(&mut self.vars).remove(REMOTE_ADDR);
-        let headers = &mut Arc::make_mut(&mut self.request).headers;
-        *headers = headers
-            .iter()
-            .filter_map(|(name, value)| {
-                rule.filter(name, value).map(|value| (name.clone(), value.into()))
-            })
-            .collect();
-        self.observe = Observe::ForCache;
     }
 
     /// The same call as another kind.

@@ -1,12 +1,12 @@
 //! Mistakes that only the end of a call can show: a list that was cut unnoticed, and a refusal that was only returned.
 
 use bytes::Bytes;
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::ScriptName;
-use kvdb_core::kv::limits::{INDEX_LIMIT_DEFAULT, LIST_LIMIT_DEFAULT};
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::kv::ScriptName;
 use mlua::Value;
 
 use super::value::unwrapped;
+use crate::values::limits::{INDEX_LIMIT_DEFAULT, LIST_LIMIT_DEFAULT};
 
 /// Maximum cut lists that a call remembers.
 const CUT_LISTS_MAX: usize = 64;
@@ -76,6 +76,6 @@ impl EndChecks {
 }
 
 /// Returns true for Lua's way to return an error: nil or false, and a message.
-pub(super) fn is_refusal(value: &Value, second: &Value) -> bool {
+pub(crate) fn is_refusal(value: &Value, second: &Value) -> bool {
     matches!(value, Value::Nil | Value::Boolean(false)) && second.is_string()
 }

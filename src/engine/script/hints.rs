@@ -10,7 +10,7 @@ use mlua::{Lua, Table, Value};
 use super::luau::allowed::is_library;
 use super::luau::calls::KEYWORDS;
 use super::luau::fallible;
-use super::luau::lexer::{Token, line_finder, tokens};
+use super::luau::lexer::{line_finder, tokens};
 
 /// Names that scripts for other systems use, and what there is here instead.
 const ELSEWHERE: [(&str, &str); 7] = [
@@ -161,7 +161,7 @@ pub(super) fn undefined(name: &str) -> String {
 
 /// The hint for a syntax error, as `:LINE: text`, whose line has syntax of another version of Lua.
 pub(super) fn for_syntax(source: &str, message: &str) -> Option<&'static str> {
-    use Token::{Sign, Word};
+    use super::luau::lexer::Token::{Sign, Word};
     let (line, line_of): (usize, _) =
         (message.split(':').nth(1)?.parse().ok()?, line_finder(source));
     let tokens: Vec<_> = tokens(source)

@@ -3,36 +3,36 @@
 use std::cell::{Cell, LazyCell, RefCell, RefMut};
 
 use bytes::Bytes;
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::{Key, Permission, Transaction, index};
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::kv::Key;
 use mlua::{Lua, Table};
 
+use super::arguments;
 use super::call::PreparedCall;
-use super::keeper::KeptModules;
+use super::end_checks::EndChecks;
+use super::kept_modules::KeptModules;
 use super::limits::Limits;
-
 use super::luau::budget::{Budget, OrMessage};
 use super::luau::cache::Cache;
 use super::luau::layout::Layout;
 use super::luau::raw::Argument;
 use super::luau::shapes::Shapes;
 use super::luau::stack::{innermost, raise};
-
-use super::arguments;
-use super::end_checks::EndChecks;
 use super::profile::Profile;
 use super::random::{History, Random};
 use super::rejection::Rejections;
 use super::session::{Session, writes};
+use crate::policy::permission::Permission;
+use crate::transaction::Transaction;
 
 /// The functions whose rejections are about the caller's data or rights, as are those of records and indexes. Others get 500.
 const WITH_OWN_STATUS: [&str; 7] =
     ["access_token", "delete", "expire", "get", "incr", "list", "set"];
 
 /// The state that host functions share.
-pub(super) struct Host {
-    pub(super) budget: Budget,
-    pub(super) random: Random,
+pub(crate) struct Host {
+    pub(crate) budget: Budget,
+    pub(crate) random: Random,
     pub(super) cache: RefCell<Cache>,
     pub(super) kept_modules: KeptModules,
     pub(super) shapes: RefCell<Shapes>,
@@ -45,7 +45,7 @@ pub(super) struct Host {
     pub(super) end_checks: RefCell<EndChecks>,
     /// True if every rejected read or write raises, and an error status after output fails the call.
     pub(super) is_strict: Cell<bool>,
-    pub(super) rejections: RefCell<Rejections>,
+    pub(crate) rejections: RefCell<Rejections>,
     /// The same goes for what decoding JSON would lose: see `functions/json_origins.rs`.
     pub(super) json_origins: RefCell<Option<Table>>,
     pub(super) profile: RefCell<Option<Profile>>,
@@ -89,7 +89,7 @@ impl Host {
 
     /// The session of the running call. Do not run Lua code while you hold it: a host function that the code
     /// calls could not borrow it.
-    pub(super) fn session(&self) -> mlua::Result<RefMut<'_, Session>> {
+    pub(crate) fn session(&self) -> mlua::Result<RefMut<'_, Session>> {
         let outside = || mlua::Error::RuntimeError("no call is running".to_owned());
         let session = self.session.try_borrow_mut().map_err(|_| outside())?;
         RefMut::filter_map(session, Option::as_deref_mut).map_err(|_| outside())
@@ -99,7 +99,7 @@ impl Host {
     /// [`Budget::or_message`].
     pub(super) fn or_message<T>(&self, result: Result<T>) -> mlua::Result<OrMessage<T>> {
         if let Err(error) = &result
-            && index::is_rejection(error)
+            && error.is_index_rejection()
         {
             self.rejections.borrow_mut().by_index = Some(error.clone());
         }
@@ -107,7 +107,7 @@ impl Host {
     }
 
     /// Makes an error for a mistake of the client, which has the status 400 unless the script catches it.
-    pub(super) fn bad_request(&self, lua: &Lua, message: &str) -> mlua::Error {
+    pub(crate) fn bad_request(&self, lua: &Lua, message: &str) -> mlua::Error {
         self.rejections.borrow_mut().raised = Some(Error::invalid(message));
         raise(lua, message)
     }
@@ -126,7 +126,7 @@ impl Host {
     }
 
     /// The time of the call in milliseconds since 1970. It does not change while the script runs.
-    pub(super) fn now(&self) -> mlua::Result<u64> {
+    pub(crate) fn now(&self) -> mlua::Result<u64> {
         let mut session = self.session()?;
         (session.observed.inputs.reads_clock, session.observed.inputs.reads_exact_time) =
             (true, true);
@@ -134,13 +134,13 @@ impl Host {
     }
 
     /// The same in seconds.
-    pub(super) fn seconds(&self) -> mlua::Result<u64> {
+    pub(crate) fn seconds(&self) -> mlua::Result<u64> {
         let seconds = self.session()?.now / 1000;
         self.note_change((seconds + 1) * 1000).map(|()| seconds)
     }
 
     /// Notes that a result depends on the clock, and stays the same until this time.
-    pub(super) fn note_change(&self, at: u64) -> mlua::Result<()> {
+    pub(crate) fn note_change(&self, at: u64) -> mlua::Result<()> {
         let inputs = &mut self.session()?.observed.inputs;
         (inputs.reads_clock, inputs.changes_at) =
             (true, Some(inputs.changes_at.unwrap_or(at).min(at)));
@@ -149,7 +149,7 @@ impl Host {
 
     /// The time by which tokens and keys expire. After a fetch it is later than [`Host::now`], so that a token which was issued
     /// meanwhile is valid. The caller must [note](Host::note_change) when its result changes.
-    pub(super) fn expiry_time(&self) -> mlua::Result<u64> {
+    pub(crate) fn expiry_time(&self) -> mlua::Result<u64> {
         self.session().map(|session| session.now.max(session.txn.now()))
     }
 
@@ -184,7 +184,7 @@ impl Host {
     }
 
     /// Ends the call with its response. That needs an exception, which costs more than a short script, unless the script returns anyway.
-    pub(super) fn exit(&self, lua: &Lua) -> mlua::Result<()> {
+    pub(crate) fn exit(&self, lua: &Lua) -> mlua::Result<()> {
         if self.budget.sampler.is_on()
             || !self.layout.get().is_some_and(|layout| layout.is_last_statement(lua))
         {
@@ -195,14 +195,14 @@ impl Host {
     }
 
     /// As [`Host::or_message`], but raises the message. If the script does not catch it, the response has the error's status.
-    pub(super) fn or_raise<T>(
+    pub(crate) fn or_raise<T>(
         &self,
         lua: &Lua,
         function: &str,
         result: Result<T>,
     ) -> mlua::Result<T> {
         if let Err(error) = &result
-            && !index::is_rejection(error)
+            && !error.is_index_rejection()
             && (function.starts_with("json.")
                 || function.starts_with("index")
                 || WITH_OWN_STATUS.contains(&function))

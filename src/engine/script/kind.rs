@@ -1,11 +1,11 @@
 //! The kinds of calls, and what each may do. The script's mode and the request's method decide separately if it may write.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 
 use bytes::Bytes;
-use kvdb_core::kv::jobs::Response;
-use kvdb_core::kv::triggers::Change;
+
+use crate::features::state::TriggerContext;
+use crate::outbound::exchange::Response;
 
 /// The reason for which a script runs.
 #[derive(Clone, Debug, PartialEq)]
@@ -65,18 +65,6 @@ impl CallKind {
             _ => None,
         }
     }
-}
-
-/// The input of a trigger.
-#[derive(Debug, Default)]
-pub struct TriggerContext {
-    pub changes: Vec<Change>,
-    /// The name of the client that has made them.
-    pub caller: Option<String>,
-    /// The script that it has called.
-    pub script: Option<kvdb_core::kv::ScriptName>,
-    /// The number of the change that the script is at, from 1; 0 outside of its loop.
-    pub position: AtomicUsize,
 }
 
 impl PartialEq for TriggerContext {

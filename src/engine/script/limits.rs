@@ -1,6 +1,6 @@
 //! The limits of a call, what it used, and the trait that ends it after a time.
 
-use kvdb_core::error::{Error, Result};
+use kvdb_rows::error::{Error, Result};
 
 /// The limits of a call.
 #[derive(Clone, Debug, PartialEq)]

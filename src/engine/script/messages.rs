@@ -1,13 +1,13 @@
 //! Error messages for the author of a script: name of the script, line, and what went wrong. They never
 //! contain an address, a path of this machine, or a name from KVdb's own sources.
 
-use kvdb_core::error::Error;
-use kvdb_core::kv::Secrets;
+use kvdb_rows::error::Error;
 use mlua::Lua;
 
 use super::hints::explain;
 use super::luau::budget::is_out_of_memory;
 use super::luau::stack::LIBRARY;
+use crate::secrets::mask::Secrets;
 
 /// The text that mlua puts between a message and the stack.
 const TRACEBACK: &str = "\nstack traceback:";

@@ -4,7 +4,7 @@
 //! is treated as hostile. The language is Luau, a Lua that was made for running the code of strangers.
 //!
 //! **What a script sees.** A script sees the request that called it, the keys of its bucket, and a part of
-//! Lua's standard library. All its reads and writes go to one [`Transaction`](kvdb_core::kv::Transaction): it
+//! Lua's standard library. All its reads and writes go to one [`Transaction`](crate::transaction::Transaction): it
 //! sees its own writes at once, and others see all of them or none. It starts with the permissions of its
 //! caller, or of the bucket's owner if it was uploaded so, and can only narrow them (`scope.rs`). Its writes
 //! are kept if it ends well with a status below 400, or calls `kvdb.commit()`; otherwise they are discarded.
@@ -41,69 +41,54 @@
 //! weak tables.
 //!
 //! A [`Vm`] runs one call after the other on its thread. It keeps a machine with all functions registered,
-//! the scripts that it has loaded, and modules that no call has changed ([`keeper`]). So a call needs little more than a new table of globals. The state
+//! the scripts that it has loaded, and modules that no call has changed ([`kept_modules`]). So a call needs little more than a new table of globals. The state
 //! of the running call is in one place that all host functions share (`session.rs`).
 //!
 //! Three concerns of a call are optional. Each has one field in the session, and begins and finishes its own state:
 //! [`suspension`] waits for a fetch or a password hash, [`observed`] records the inputs besides rows, and [`secrets`] keeps
-//! secrets out of messages. The functions that only apps need are in `functions/app/`.
+//! secrets out of messages. Each [feature](crate::features) has its functions in its own folder.
 
-mod arguments;
-mod call;
-mod end_checks;
-mod functions;
+pub(crate) mod arguments;
+pub(crate) mod call;
+pub(crate) mod end_checks;
+pub(crate) mod functions;
 mod hints;
-mod host;
-mod jwt;
-mod keeper;
-mod kind;
+pub(crate) mod host;
+mod kept_modules;
+pub(crate) mod kind;
 mod limits;
 mod log;
-mod luau;
+pub mod luau;
 mod messages;
 mod modules;
-mod numbers;
-mod observed;
-mod outline;
+pub(crate) mod numbers;
+pub mod observed;
+pub(crate) mod outline;
 mod profile;
-mod random;
+pub(crate) mod random;
 mod rejected_writes;
 mod rejection;
 mod response;
 mod returned_errors;
-mod routes;
 mod scope;
 mod secrets;
-mod session;
+pub(crate) mod session;
 
-mod suspension;
+pub mod suspension;
 #[cfg(test)]
-mod tests;
-mod tools;
-mod value;
+pub(crate) mod tests;
+pub mod tools;
+pub(crate) mod value;
 mod vm;
 
 pub use call::{
     AppRequest, Field, Handoff, HttpRequest, PreparedCall, REMOTE_ADDR, Report, ScriptCall, Upload,
 };
-pub use kind::{CallKind, JobContext, Rerun, TriggerContext};
+pub use kind::{CallKind, JobContext, Rerun};
 pub use limits::{Cost, Limits, Watchdog};
 pub(crate) use log::REJECTED_INPUT;
 pub use log::WARNING_PREFIX;
-pub use luau::compile::check;
-pub use observed::{Inputs, Observe, Observed};
-
 pub use modules::is_vendored;
 pub use random::Entropy;
 pub use rejected_writes::RejectedWrites;
-
-pub use suspension::fetch::{Fetch, Fetched};
-pub use suspension::password::{HashCost, PasswordInput, PasswordResult};
-pub use suspension::{Resumed, Suspension};
-pub use tools::finding::Finding;
-pub use tools::hazards::{check_source, source_errors};
-pub use tools::lint::{DEFINITIONS, Linter, unknown_indexes};
-pub use tools::location::Location;
-pub use tools::mistakes::{describe_mistakes, late_error_statuses, likely_mistakes};
-pub use tools::test_file::{TestFiles, TestHost, TestRequest, TestResponse, TestRun};
 pub use vm::Vm;

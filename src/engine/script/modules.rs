@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kvdb_core::kv::{Script, ScriptName};
+use kvdb_rows::kv::{Script, ScriptName};
 use mlua::{Table, Value};
 use smallvec::SmallVec;
 

@@ -12,14 +12,13 @@
 
 use std::cmp::Ordering;
 
-use kvdb_core::kv::Number;
-use kvdb_core::kv::number::EXACT_MAX;
 use mlua::{
     AnyUserData, Lua, LuaString, MetaMethod, Table, UserData, UserDataFields, UserDataMethods,
     Value,
 };
 
 use super::luau::stack::raise;
+use crate::values::number::{EXACT_MAX, Number};
 
 /// The name under which a machine keeps the table of all its [`Int64`] values.
 const KNOWN: &str = "int64";
@@ -77,7 +76,7 @@ pub(super) fn may_be_rounded(value: &Value) -> bool {
 }
 
 /// Fails for a number that [`may_be_rounded`].
-pub(super) fn check_exact(lua: &Lua, value: &Value) -> mlua::Result<()> {
+pub(crate) fn check_exact(lua: &Lua, value: &Value) -> mlua::Result<()> {
     if may_be_rounded(value) { Err(raise(lua, ROUNDED)) } else { Ok(()) }
 }
 
@@ -87,7 +86,7 @@ pub(super) fn int64(userdata: &AnyUserData) -> Option<i64> {
 }
 
 /// Returns the integer if the value is one, as a number or as an [`Int64`].
-pub(super) fn whole(value: &Value) -> Option<i64> {
+pub(crate) fn whole(value: &Value) -> Option<i64> {
     match value {
         Value::Integer(int) => Some(*int),
         Value::UserData(userdata) => int64(userdata),

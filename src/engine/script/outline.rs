@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 
-use kvdb_core::error::Error;
-use kvdb_core::kv::key_parts::is_integer;
+use kvdb_rows::error::Error;
 use mlua::Lua;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
@@ -20,6 +19,7 @@ use super::luau::{compile, compiled, stack};
 use super::modules::is_vendored;
 use super::tools::finding::is_exempt;
 use super::tools::prefixes::open_prefixes;
+use crate::values::key_parts::is_integer;
 
 /// Maximum names in all cached outlines. Each takes about 64 bytes.
 const NAMES_MAX: u64 = 1 << 18;
@@ -176,7 +176,7 @@ impl Location {
 
 /// Returns true if the running line passes a `kvdb.key` to a function as a prefix that also covers longer names. Integers and
 /// UUIDs have a fixed width.
-pub(super) fn is_open_prefix(
+pub(crate) fn is_open_prefix(
     host: &Host,
     lua: &Lua,
     function: &str,

@@ -8,11 +8,11 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use kvdb_core::error::Error;
-use kvdb_core::kv::LineCost;
+use kvdb_rows::error::Error;
 use smol_str::SmolStr;
 
 use super::messages::Source;
+use crate::values::line_cost::LineCost;
 
 /// The number of lines in a dry run's report, and in the message of a limit.
 const REPORTED: usize = 10;

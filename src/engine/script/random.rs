@@ -48,7 +48,7 @@ impl std::fmt::Debug for Entropy {
 
 /// Values for different purposes never coincide.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Purpose {
+pub(crate) enum Purpose {
     Uuid,
     Job,
     Salt,
@@ -90,9 +90,9 @@ pub(super) fn find_suffixes<'t>(
 
 /// The state that one run of a call passes to the next.
 #[derive(Clone, Default, PartialEq)]
-pub(super) struct History {
+pub(crate) struct History {
     /// The values that no run may draw again.
-    pub(super) withdrawn: Suffixes,
+    pub(crate) withdrawn: Suffixes,
 
     /// The pairs of values that take each other's positions, oldest first.
     pub(super) swaps: Vec<(Origin, Origin)>,
@@ -113,7 +113,7 @@ impl History {
 
 /// The random values of a call.
 #[derive(Default)]
-pub(super) struct Random(RefCell<State>);
+pub(crate) struct Random(RefCell<State>);
 
 #[derive(Default)]
 struct State {
@@ -170,12 +170,12 @@ impl Random {
     }
 
     /// The values that this run has drawn.
-    pub(super) fn drawn(&self) -> Ref<'_, Suffixes> {
+    pub(crate) fn drawn(&self) -> Ref<'_, Suffixes> {
         Ref::map(self.0.borrow(), |state| &state.drawn)
     }
 
     /// The origins of some values that this run has drawn, in the order of drawing.
-    pub(super) fn origins(&self, values: &Suffixes) -> Vec<Origin> {
+    pub(crate) fn origins(&self, values: &Suffixes) -> Vec<Origin> {
         let state = self.0.borrow();
         state
             .origins
@@ -186,13 +186,13 @@ impl Random {
     }
 
     /// The state for the next run.
-    pub(super) fn history(&self) -> History {
+    pub(crate) fn history(&self) -> History {
         self.0.borrow().history.clone()
     }
 
     /// Returns the next unguessable value for the running line of the script. Each `variant` has a sequence of its own.
     /// `render` makes the text that the script sees, which must end with at least 12 random letters or digits.
-    pub(super) fn draw(
+    pub(crate) fn draw(
         &self,
         lua: &Lua,
         purpose: Purpose,
@@ -215,7 +215,7 @@ impl Random {
     }
 
     /// The idempotency key of the request that the call sends after so many others.
-    pub(super) fn fetch_key(&self, sent: usize) -> String {
+    pub(crate) fn fetch_key(&self, sent: usize) -> String {
         uuid(self.0.borrow().entropy.derive(b"fetch", sent as u64))
     }
 
@@ -255,7 +255,7 @@ pub(super) fn between(bits: u64, low: i64, high: i64) -> i64 {
 }
 
 /// Turns random bits into a UUID of version 4.
-pub(super) fn uuid(bits: u128) -> String {
+pub(crate) fn uuid(bits: u128) -> String {
     let bits = bits & !(0xf << 76) | 4 << 76;
     let bits = bits & !(3 << 62) | 2 << 62;
     format!(

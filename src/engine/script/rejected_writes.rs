@@ -4,11 +4,11 @@
 
 use std::fmt;
 
-use kvdb_core::error::Error;
-use kvdb_core::kv::{REFUSED_WRITES, Response};
+use kvdb_rows::error::Error;
 use mlua::Lua;
 
 use super::luau::stack;
+use crate::values::response::{REFUSED_WRITES, Response};
 
 /// Maximum number of writes that are described. Others are only counted.
 const DESCRIBED_MAX: usize = 10;
@@ -44,7 +44,7 @@ impl RejectedWrites {
     }
 
     /// Forgets the last duplicate, because the script has recognized it.
-    pub(super) fn withdraw_duplicate(&mut self) {
+    pub(crate) fn withdraw_duplicate(&mut self) {
         if self.duplicates == 0 {
             return;
         }

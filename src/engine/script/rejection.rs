@@ -1,16 +1,17 @@
 //! Errors that keep their own status if a script does not catch them. A taken name or a missing permission is no failure of
 //! the script.
 
-use kvdb_core::error::Error;
-use kvdb_core::kv::Secrets;
+use kvdb_rows::error::Error;
+
+use crate::secrets::mask::Secrets;
 
 /// The last rejection of each kind that a run has met.
 #[derive(Default)]
-pub(super) struct Rejections {
+pub(crate) struct Rejections {
     /// An error that a function or a built-in module has raised.
-    pub(super) raised: Option<Error>,
+    pub(crate) raised: Option<Error>,
     /// A write that an index has rejected.
-    pub(super) by_index: Option<Error>,
+    pub(crate) by_index: Option<Error>,
 }
 
 /// The rejection that has ended a run.

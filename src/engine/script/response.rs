@@ -4,10 +4,10 @@
 //! runs. In fact nothing is sent before the writes of the call are committed.
 
 use bytes::Bytes;
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::Response;
+use kvdb_rows::error::{Error, Result};
 
 use super::call::Handoff;
+use crate::values::response::Response;
 
 /// Maximum size of all headers as they are sent, in bytes. A follower that forwards the answer accepts twice
 /// that, and KVdb adds headers of its own.
@@ -30,12 +30,12 @@ enum Ending {
 
 /// The answer so far.
 #[derive(Default)]
-pub(super) struct ResponseBuilder {
+pub(crate) struct ResponseBuilder {
     status: Option<u16>,
     /// The last error status that the script has asked for after output.
     late_error: Option<u16>,
     headers: Vec<(String, String)>,
-    pub(super) body: Vec<u8>,
+    pub(crate) body: Vec<u8>,
     pub(super) commit: bool,
     ending: Option<Ending>,
     pub(super) handoff: Option<Handoff>,
@@ -48,18 +48,18 @@ impl ResponseBuilder {
     }
 
     /// Ends the script with the answer so far.
-    pub(super) fn exit(&mut self) {
+    pub(crate) fn exit(&mut self) {
         self.ending = Some(Ending::Exit);
     }
 
     /// Ends the script, and leaves work to the node.
-    pub(super) fn hand_off(&mut self, handoff: Handoff) {
+    pub(crate) fn hand_off(&mut self, handoff: Handoff) {
         self.handoff = Some(handoff);
         self.exit();
     }
 
     /// Replaces the output with JSON, or with nothing.
-    pub(super) fn set_json(&mut self, status: u16, json: Option<Vec<u8>>) -> Result<()> {
+    pub(crate) fn set_json(&mut self, status: u16, json: Option<Vec<u8>>) -> Result<()> {
         self.body.clear();
         self.set_status(status);
         // A script's own type of JSON stays, such as `application/problem+json`. A page's type would let JSON run as HTML.
@@ -85,7 +85,7 @@ impl ResponseBuilder {
     }
 
     /// Ends the script with a 308. Its writes are discarded, because the repeated request makes them again.
-    pub(super) fn redirect_without_commit(&mut self, location: String) {
+    pub(crate) fn redirect_without_commit(&mut self, location: String) {
         self.ending = Some(Ending::Repeat(location));
     }
 
@@ -94,7 +94,7 @@ impl ResponseBuilder {
         self.commit = true;
     }
 
-    pub(super) fn status(&self) -> u16 {
+    pub(crate) fn status(&self) -> u16 {
         self.status.unwrap_or(200)
     }
 
@@ -108,7 +108,7 @@ impl ResponseBuilder {
     }
 
     /// Sets or removes a header, unless something was printed. Fails if all headers together are too large.
-    pub(super) fn set_header(&mut self, name: &str, value: Option<String>) -> Result<()> {
+    pub(crate) fn set_header(&mut self, name: &str, value: Option<String>) -> Result<()> {
         if self.body.is_empty() {
             self.headers.retain(|(other, _)| other != name);
             self.headers.extend(value.map(|value| (name.to_owned(), value)));

@@ -1,6 +1,6 @@
 //! Decides whether a function returns its error or raises it: an error that the script will not look at is raised.
 
-use kvdb_core::error::{Error, Result};
+use kvdb_rows::error::{Error, Result};
 use mlua::Lua;
 
 use super::host::Host;

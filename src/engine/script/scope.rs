@@ -6,11 +6,12 @@
 //! `kvdb.var` gives nobody the keys of others.
 
 use bytes::Bytes;
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::{Execute, Grant, Permission};
+use kvdb_rows::error::{Error, Result};
+
+use crate::policy::permission::{Execute, Grant, Permission};
 
 /// A grant, and the part of it that the script wants to use.
-pub(super) struct Scope {
+pub(crate) struct Scope {
     grant: Grant,
     /// Set once the script has assigned to its scope, which few do.
     narrowed: Option<Box<Narrowed>>,
@@ -30,11 +31,11 @@ impl Scope {
     }
 
     /// The permissions that the script has now.
-    pub(super) fn effective(&self) -> &Grant {
+    pub(crate) fn effective(&self) -> &Grant {
         self.narrowed.as_ref().map_or(&self.grant, |narrowed| &narrowed.effective)
     }
 
-    pub(super) fn check(&self, permission: Permission, key: &[u8]) -> Result<()> {
+    pub(crate) fn check(&self, permission: Permission, key: &[u8]) -> Result<()> {
         match self.whole_key().is_some_and(|whole_key| whole_key == key)
             && self.is_granted(permission, key)
         {
@@ -140,7 +141,7 @@ fn intersection(granted: &Execute, wanted: &Execute) -> Execute {
 
 #[cfg(test)]
 mod tests {
-    use kvdb_core::kv::ScriptName;
+    use kvdb_rows::kv::ScriptName;
 
     use super::*;
 

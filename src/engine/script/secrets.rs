@@ -1,15 +1,14 @@
 //! The secrets that a run has seen, which no message may quote.
 
-use kvdb_core::kv::Secrets;
-use kvdb_core::kv::jobs::references::Placeholders;
-
 use super::kind::CallKind;
+use crate::secrets::mask::Secrets;
+use crate::secrets::placeholders::Placeholders;
 
 #[derive(Default)]
-pub(super) struct SeenSecrets {
-    pub(super) values: Secrets,
+pub(crate) struct SeenSecrets {
+    pub(crate) values: Secrets,
     /// The texts that stand for secrets in requests and jobs.
-    pub(super) placeholders: Placeholders,
+    pub(crate) placeholders: Placeholders,
 }
 
 impl SeenSecrets {

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::{Key, Permission, Response, Transaction};
-use kvdb_core::mutant::{self, Mutant};
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::kv::Key;
+use kvdb_rows::mutant;
+use kvdb_rows::mutant::Mutant;
 use mlua::Table;
 use smol_str::SmolStr;
 
@@ -22,27 +23,30 @@ use super::response::ResponseBuilder;
 use super::scope::Scope;
 use super::secrets::SeenSecrets;
 use super::suspension::Earlier;
+use crate::policy::permission::Permission;
+use crate::transaction::Transaction;
+use crate::values::response::Response;
 
-pub(super) struct Session {
-    pub(super) txn: Box<Transaction>,
-    pub(super) scope: Scope,
+pub(crate) struct Session {
+    pub(crate) txn: Box<Transaction>,
+    pub(crate) scope: Scope,
     /// False if the script has the owner's permissions whoever calls it.
     runs_as_caller: bool,
-    pub(super) response: ResponseBuilder,
+    pub(crate) response: ResponseBuilder,
     pub(super) modules: Modules,
     pub(super) log: Log,
-    pub(super) rejected_writes: RejectedWrites,
+    pub(crate) rejected_writes: RejectedWrites,
     /// The IDs of new tokens derive from it.
     pub(super) seed: u64,
-    pub(super) vars: Arc<BTreeMap<SmolStr, Bytes>>,
-    pub(super) request: Arc<HttpRequest>,
-    pub(super) kind: CallKind,
+    pub(crate) vars: Arc<BTreeMap<SmolStr, Bytes>>,
+    pub(crate) request: Arc<HttpRequest>,
+    pub(crate) kind: CallKind,
 
-    pub(super) earlier: Earlier,
-    pub(super) observed: Observed,
-    pub(super) secrets: SeenSecrets,
+    pub(crate) earlier: Earlier,
+    pub(crate) observed: Observed,
+    pub(crate) secrets: SeenSecrets,
     /// The time that the script sees. Only a test file advances it.
-    pub(super) now: u64,
+    pub(crate) now: u64,
     /// The text of the last table that was raised as an error.
     pub(super) table_error: Option<String>,
     /// True once a string that is not UTF-8 could not be encoded as JSON.
@@ -138,13 +142,13 @@ impl Session {
     }
 
     /// Returns true if the call may end this run with a suspension. A read-only one may not be on the leader.
-    pub(super) fn may_suspend(&self) -> bool {
+    pub(crate) fn may_suspend(&self) -> bool {
         self.kind.may_suspend() && !self.txn.is_readonly()
     }
 
     /// Notes a key with which the script signs or verifies a message. If that covers the request's body, the key identifies the
     /// sender of a retry that has a fresh signature.
-    pub(super) fn note_signature(
+    pub(crate) fn note_signature(
         &mut self,
         key: &[u8],
         message: &[u8],
@@ -177,7 +181,7 @@ impl Session {
     }
 
     /// Fails if the permission is one to write, and the call is read-only.
-    pub(super) fn check_writable(&self, permission: Permission) -> Result<()> {
+    pub(crate) fn check_writable(&self, permission: Permission) -> Result<()> {
         if writes(permission) {
             self.txn.check_writable().map_err(|error| match self.request.app {
                 Some(_) if self.observed.inputs.is_live => {

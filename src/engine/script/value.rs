@@ -3,17 +3,16 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use kvdb_core::kv::number::{EXACT_MAX, float_text};
 use mlua::{BString, Either, Lua, LuaString, MultiValue, Table, Value};
 
 use super::luau::fallible::has_metatable;
-use super::luau::raw::PROXY_STATE;
-use super::luau::raw::ShortBytes;
+use super::luau::raw::{PROXY_STATE, ShortBytes};
 use super::numbers::{Int64, text, whole};
+use crate::values::number::{EXACT_MAX, float_text};
 
 /// Returns the bytes that `kvdb.set` stores for a value; `None` if it is neither a string nor a finite
 /// number.
-pub(super) fn stored(value: &Value) -> Option<ShortBytes> {
+pub(crate) fn stored(value: &Value) -> Option<ShortBytes> {
     match value {
         Value::String(text) => Some(ShortBytes::from(&*text.as_bytes())),
         Value::Number(float) if float.is_finite() => Some(float_text(*float).into_bytes().into()),
@@ -22,12 +21,12 @@ pub(super) fn stored(value: &Value) -> Option<ShortBytes> {
 }
 
 /// Copies the bytes of a Lua string.
-pub(super) fn bytes(text: &LuaString) -> Bytes {
+pub(crate) fn bytes(text: &LuaString) -> Bytes {
     Bytes::copy_from_slice(&text.as_bytes())
 }
 
 /// Bytes as mlua makes a Lua string of them at the least cost: text goes straight onto the machine's stack.
-pub(super) fn pushed(bytes: &[u8]) -> Either<&str, BString> {
+pub(crate) fn pushed(bytes: &[u8]) -> Either<&str, BString> {
     std::str::from_utf8(bytes).map_or_else(|_| Either::Right(bytes.into()), Either::Left)
 }
 
@@ -71,7 +70,7 @@ pub(super) fn without_info(
 }
 
 /// The name of a value's type, for error messages.
-pub(super) fn type_name(value: &Value) -> &'static str {
+pub(crate) fn type_name(value: &Value) -> &'static str {
     match value {
         Value::Integer(_) => "number",
         Value::UserData(userdata) if userdata.is::<Int64>() => "int64",
@@ -82,7 +81,7 @@ pub(super) fn type_name(value: &Value) -> &'static str {
 }
 
 /// Returns the real table behind a proxy (`functions/json_proxy.rs`), and any other table as it is.
-pub(super) fn unwrapped(table: &Table) -> mlua::Result<Cow<'_, Table>> {
+pub(crate) fn unwrapped(table: &Table) -> mlua::Result<Cow<'_, Table>> {
     let state: Option<Table> = if table.is_readonly() { table.raw_get(PROXY_STATE)? } else { None };
     state.map_or(Ok(Cow::Borrowed(table)), |state| state.raw_get(1).map(Cow::Owned))
 }

@@ -6,8 +6,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::Transaction;
+use kvdb_rows::error::{Error, Result};
 use mlua::{Lua, Value};
 
 use super::call::{Handoff, PreparedCall, Report};
@@ -22,11 +21,11 @@ use super::messages;
 use super::random::History;
 use super::rejection::{Rejection, with_message};
 use super::session::Session;
-
 use super::suspension::rerun::{self, Review};
+use crate::transaction::Transaction;
 
 /// Number of calls after which a machine is replaced, so that nothing accumulates in it.
-const RUNS_MAX: u64 = if kvdb_core::IN_UNIT_TESTS { 10_000 } else { 100_000 };
+const RUNS_MAX: u64 = if kvdb_rows::IN_UNIT_TESTS { 10_000 } else { 100_000 };
 /// Garbage after a call that is worth a full collection, in bytes.
 const GARBAGE_BYTES_MAX: usize = 1 << 20;
 

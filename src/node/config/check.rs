@@ -4,9 +4,9 @@
 
 use std::path::{Component, Path, PathBuf};
 
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::limits::{TRANSACTION_BYTES_MAX, TTL_SECONDS_MAX};
+use kvdb_engine::values::limits::{TRANSACTION_BYTES_MAX, TTL_SECONDS_MAX};
 use kvdb_replica::tls::has_private_key;
+use kvdb_rows::error::{Error, Result};
 
 use super::memory::available_memory;
 use super::options::{Config, Options};

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ipnet::IpNet;
-use kvdb_core::api::address::is_loopback;
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::limits::VALUE_BYTES_MAX;
+use kvdb_engine::api::address::is_loopback;
+use kvdb_engine::values::limits::VALUE_BYTES_MAX;
 use kvdb_replica::tls::{Files, Keys};
+use kvdb_rows::error::{Error, Result};
 use serde::{Deserialize, Serialize};
 
 use super::memory::{available_memory, state_memory};

@@ -1,7 +1,7 @@
 //! The reference of options, as `kvdb start --print-config` prints it and `deploy/kvdb.toml` holds it.
 
 use clap::Args;
-use kvdb_core::error::{Error, Result};
+use kvdb_rows::error::{Error, Result};
 use serde_json::{Map, Value};
 
 use super::options::{Config, MEANINGS, Options};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use kvdb_core::error::{Error, Result};
+use kvdb_rows::error::{Error, Result};
 
 /// A periodic task. Users set the intervals of the three backup tasks; only tests set the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]

@@ -10,12 +10,14 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use kvdb_core::error::{Error, Failure, Result};
-use kvdb_core::kv::{BucketId, CommandId, Overlay, Response};
-use kvdb_core::mutant::{self, Mutant};
-use kvdb_engine::eval::CallResult;
-use kvdb_engine::eval::Request;
+use kvdb_engine::eval::{CallResult, Request};
+use kvdb_engine::transaction::overlay::Overlay;
+use kvdb_engine::values::response::Response;
 use kvdb_replica::raft::ProposalOutcome;
+use kvdb_rows::error::{Error, Failure, Result};
+use kvdb_rows::kv::{BucketId, CommandId};
+use kvdb_rows::mutant;
+use kvdb_rows::mutant::Mutant;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 

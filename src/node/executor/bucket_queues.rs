@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use kvdb_core::kv::BucketId;
+use kvdb_rows::kv::BucketId;
 use parking_lot::Mutex;
 
 use super::bucket_queue::BucketQueue;
@@ -48,8 +48,8 @@ impl BucketQueues {
 
 #[cfg(test)]
 mod tests {
-    use kvdb_core::kv::Overlay;
     use kvdb_engine::eval::{BucketRequest, Maintenance};
+    use kvdb_engine::transaction::overlay::Overlay;
 
     use super::*;
     use crate::executor::bucket_queue::{Enqueued, Taken};

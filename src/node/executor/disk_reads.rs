@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::BucketId;
 use kvdb_engine::script::Vm;
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::kv::BucketId;
 use tokio::sync::oneshot;
 
 use super::Shedding;

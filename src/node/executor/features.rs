@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
-use kvdb_core::error::Result;
-use kvdb_core::kv::transaction::derived::rank_cache::RankCache;
-use kvdb_core::kv::{BucketId, Overlay};
-use kvdb_engine::script::{HashCost, Suspension};
+use kvdb_engine::features::state::LastingCache;
+use kvdb_engine::script::suspension::Suspension;
+use kvdb_engine::script::suspension::password::HashCost;
+use kvdb_engine::transaction::overlay::Overlay;
+use kvdb_rows::error::Result;
+use kvdb_rows::kv::BucketId;
 
 use super::bucket_queue::BucketQueue;
 use super::request::QueuedRequest;
@@ -32,7 +34,7 @@ pub(super) struct Features {
     pub(super) fetches: Fetches,
     open_sends: OpenSends,
     /// The cached index entries of the buckets that compute ranks, by bucket and term.
-    rank_caches: quick_cache::sync::Cache<(BucketId, u64), RankCache>,
+    rank_caches: quick_cache::sync::Cache<(BucketId, u64), LastingCache>,
 }
 
 impl Features {

@@ -8,10 +8,10 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::Transaction;
 use kvdb_engine::script::{Limits, PreparedCall, Report, Vm, Watchdog};
+use kvdb_engine::transaction::Transaction;
 use kvdb_replica::storage::{DiskSpeed, memory_only};
+use kvdb_rows::error::{Error, Result};
 
 use super::pool::time_limit::TimeLimit;
 
@@ -133,9 +133,11 @@ pub(super) fn attempt_from_disk(
 mod tests {
     use std::sync::Arc;
 
-    use kvdb_core::kv::memory::MemoryStore;
-    use kvdb_core::kv::{BucketId, Grant, Overlay, Script, ScriptName};
+    use kvdb_engine::policy::permission::Grant;
     use kvdb_engine::script::{self, ScriptCall};
+    use kvdb_engine::transaction::overlay::Overlay;
+    use kvdb_rows::kv::memory::MemoryStore;
+    use kvdb_rows::kv::{BucketId, Script, ScriptName};
     use sha2::{Digest, Sha256};
 
     use super::*;
@@ -143,7 +145,7 @@ mod tests {
     /// Returns the response if the call has run on this thread.
     fn run(source: &str, is_compiled: bool) -> Option<String> {
         let name = ScriptName::parse("s").unwrap();
-        is_compiled.then(|| script::check(&name, source).unwrap());
+        is_compiled.then(|| script::luau::compile::check(&name, source).unwrap());
         let (sha256, source) = (Sha256::digest(source).into(), source.to_owned());
         let call = PreparedCall {
             call: ScriptCall::new(name, Default::default(), Default::default()),

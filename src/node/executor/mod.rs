@@ -67,7 +67,7 @@ mod readers;
 mod request;
 mod response_queue;
 mod shedding;
-mod suspended;
+pub mod suspended;
 mod trace;
 mod turn;
 mod turn_snapshot;
@@ -78,31 +78,29 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use tokio::sync::{mpsc, oneshot, watch};
-
 use batching::Batching;
 use bucket_queue::{Enqueued, EnqueuedMany};
 use bucket_queues::BucketQueues;
 pub use disk_reads::DiskReads;
 pub use features::FeatureSettings;
 use features::Features;
-use kvdb_core::clock::ClockAndRandom;
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::{BucketId, IdempotencyKey, ScriptName};
-use kvdb_engine::eval::{
-    self, Agenda, Allowed, BucketRequest, CallResult, Gate, Request, Stats, StepResult,
-};
-use kvdb_engine::script;
+use kvdb_engine::clock::ClockAndRandom;
+use kvdb_engine::eval::agenda::Agenda;
+use kvdb_engine::eval::diagnostics::stats::Stats;
+use kvdb_engine::eval::{Allowed, BucketRequest, CallResult, Gate, Request, StepResult};
+use kvdb_engine::operations::idempotency::IdempotencyKey;
+use kvdb_engine::{eval, script};
 use kvdb_replica::raft::{ConfirmLeadership, Proposer};
 use kvdb_replica::storage::State;
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::kv::{BucketId, ScriptName};
 use pool::slow_scripts::SlowScripts;
 use pool::{Pool, threads};
 pub use readers::Readers;
 use request::{QueuedRequest, Reply, Unconfirmed};
 pub use response_queue::{ResponseQueue, is_rejection};
 pub use shedding::Shedding;
-pub use suspended::fetches::Fetcher;
-pub use suspended::open_sends::{Counted, OpenSends};
+use tokio::sync::{mpsc, oneshot, watch};
 use trace::Stage;
 pub use trace::Trace;
 

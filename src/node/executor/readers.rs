@@ -12,11 +12,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::{BucketId, Transaction};
-use kvdb_engine::eval::{Run, Stats};
+use kvdb_engine::eval::diagnostics::stats::{Run, Stats};
 use kvdb_engine::script::{self, PreparedCall, Report, Vm};
+use kvdb_engine::transaction::Transaction;
 use kvdb_replica::storage::State;
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::kv::BucketId;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::disk_reads::DiskReads;

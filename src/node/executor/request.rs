@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use kvdb_core::error::{Error, Failure, Result};
-use kvdb_core::kv::IdempotencyKey;
 use kvdb_engine::eval::{CallResult, Output, Request, StepResult};
+use kvdb_engine::operations::idempotency::IdempotencyKey;
+use kvdb_rows::error::{Error, Failure, Result};
 use tokio::sync::{oneshot, watch};
 
 use super::response_queue::Slot;
@@ -246,13 +246,17 @@ impl Unconfirmed {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
-    use kvdb_core::kv::coordination::{Action, Call};
-    use kvdb_core::kv::{BucketId, Credential, Response, ScriptName};
     use kvdb_engine::eval::{BucketRequest, Maintenance};
-    use kvdb_engine::script::{HashCost, ScriptCall};
+    use kvdb_engine::features::coordination::{Action, Call};
+    use kvdb_engine::policy::Credential;
+    use kvdb_engine::script::ScriptCall;
+    use kvdb_engine::script::suspension::password::HashCost;
+    use kvdb_engine::values::response::Response;
+    use kvdb_rows::kv::{BucketId, ScriptName};
 
     use super::*;
-    use crate::executor::{OpenSends, ResponseQueue};
+    use crate::executor::ResponseQueue;
+    use crate::executor::suspended::open_sends::OpenSends;
 
     fn script() -> QueuedRequest {
         let call = ScriptCall::new(

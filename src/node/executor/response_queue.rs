@@ -14,8 +14,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
-use kvdb_core::error::{Error, Failure};
 use kvdb_engine::eval::CallResult;
+use kvdb_rows::error::{Error, Failure};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -223,7 +223,7 @@ impl Drop for Slot {
 
 #[cfg(test)]
 mod tests {
-    use kvdb_core::kv::Response;
+    use kvdb_engine::values::response::Response;
 
     use super::*;
 

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use kvdb_core::error::Error;
+use kvdb_rows::error::Error;
 use parking_lot::Mutex;
 
 /// The last times at which a queue was overloaded.

@@ -10,19 +10,20 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use kvdb_core::encoding;
-use kvdb_core::error::{Error, Missing, Result};
-use kvdb_core::kv::{Command, CommandId, DIRECTORY, Effect, Overlay};
-use kvdb_core::mutant::{self, Mutant};
-use kvdb_engine::eval::{self, CallResult, Context, Evaluation, Output, Wake, Written};
+use kvdb_engine::eval;
+use kvdb_engine::eval::agenda::Wake;
+use kvdb_engine::eval::{CallResult, Context, Evaluation, Output, Written};
 use kvdb_engine::script::{Entropy, Vm, Watchdog};
+use kvdb_engine::transaction::overlay::Overlay;
 use kvdb_replica::raft::{Proposal, ProposalOutcome};
 use kvdb_replica::storage::memory_only;
+use kvdb_rows::error::{Error, Missing, Result};
+use kvdb_rows::kv::{Command, CommandId, DIRECTORY, Effect};
+use kvdb_rows::mutant::Mutant;
+use kvdb_rows::{encoding, mutant};
 
-use super::Executor;
 use super::batching::Batching;
 use super::bucket_queue::{BucketQueue, IN_FLIGHT_MAX, NextStep, Taken};
-use super::disk_rules;
 use super::pool::stopwatch::Stopwatch;
 use super::pool::{Lane, threads};
 use super::proposals::TurnProposals;
@@ -30,6 +31,7 @@ use super::request::{QueuedRequest, Unconfirmed};
 use super::suspended::prefetch;
 use super::trace::Stage;
 use super::turn_snapshot::TurnSnapshot;
+use super::{Executor, disk_rules};
 
 /// Pause before a refused bucket tries again. An election takes longer; a short loss of contact does not.
 const REFUSED_PAUSE: Duration = Duration::from_millis(25);

@@ -1,7 +1,7 @@
 //! The state on which the requests of a turn run, beneath their overlay.
 
-use kvdb_core::error::Result;
-use kvdb_core::kv::{BucketId, BucketMeta, SharedView, store};
+use kvdb_rows::error::Result;
+use kvdb_rows::kv::{BucketId, BucketMeta, SharedView, store};
 
 /// A bucket's state, as it is when a turn begins.
 pub(super) struct TurnSnapshot {

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::LazyLock;
 
 use ipnet::IpNet;
-use kvdb_core::error::{Error, Result};
+use kvdb_rows::error::{Error, Result};
 
 /// The networks of IANA's special-purpose registries that do not lead to the public internet.
 static NOT_PUBLIC: LazyLock<Vec<IpNet>> = LazyLock::new(|| {

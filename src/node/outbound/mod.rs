@@ -1,7 +1,6 @@
 //! Sends the requests of jobs and of `kvdb.fetch`: once, to an allowed address, without redirects or proxies.
 
 mod address;
-mod relay;
 mod signature;
 #[cfg(test)]
 mod tests;
@@ -15,25 +14,24 @@ use std::time::Duration;
 use futures::FutureExt;
 use http::header::{ACCEPT_ENCODING, CONTENT_LENGTH};
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
+use kvdb_engine::outbound::endpoint::OutboundEndpoint;
+use kvdb_engine::outbound::exchange::{Response, Send};
+use kvdb_engine::values::limits::JOB_PAYLOAD_BYTES_MAX;
+use kvdb_engine::values::trace_context::{REQUEST_ID, TRACEPARENT, TraceContext};
+use kvdb_replica::dns::{Names, Resolver};
+use kvdb_replica::tls::{self, ClientTls};
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::kv::BucketId;
 use parking_lot::Mutex;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::{Client, Url, redirect};
 use tokio::sync::Semaphore;
 
 pub use self::address::Allowed;
-pub use self::relay::{Relay, Relayed};
-use kvdb_core::bucket_shares::BucketShares;
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::BucketId;
-use kvdb_core::kv::jobs::{Endpoint, Response, Send};
-use kvdb_core::kv::limits::JOB_PAYLOAD_BYTES_MAX;
-use kvdb_core::kv::trace_context::{REQUEST_ID, TRACEPARENT, TraceContext};
-use kvdb_replica::dns::Names;
-pub use kvdb_replica::dns::Resolver;
-use kvdb_replica::tls::{self, ClientTls};
+use crate::bucket_shares::BucketShares;
 
 /// Receivers mostly close an idle connection later. A request on one that they just closed would count as an attempt.
-const IDLE_TIME: Duration = Duration::from_secs(4);
+pub const IDLE_TIME: Duration = Duration::from_secs(4);
 /// Maximum bytes that are kept of a response's headers.
 const HEADER_BYTES_MAX: usize = 16 << 10;
 
@@ -79,7 +77,7 @@ pub struct Attempt<'a> {
     /// The request.
     pub send: &'a Send,
     /// Its endpoint, with the values of the secrets.
-    pub endpoint: &'a Endpoint,
+    pub endpoint: &'a OutboundEndpoint,
     /// The leader's clock, in Unix milliseconds.
     pub now: u64,
     /// The time for the whole attempt.

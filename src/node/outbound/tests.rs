@@ -3,7 +3,8 @@
 use std::io::{Read, Write};
 use std::net::TcpListener;
 
-use kvdb_core::kv::jobs::{EndpointConfig, Request, RequestSpec};
+use kvdb_engine::outbound::endpoint::EndpointConfig;
+use kvdb_engine::outbound::request::{Request, RequestSpec};
 use serde_json::json;
 
 use super::*;
@@ -44,7 +45,7 @@ fn a_path_stays_below_the_endpoint() {
     ] {
         let endpoint: EndpointConfig = serde_json::from_value(json!({"url": base})).unwrap();
         let request = Request { path: path.to_owned(), ..RequestSpec::default().build().unwrap() };
-        assert_eq!(Endpoint::from(endpoint).url_of(&request).unwrap().as_str(), expected);
+        assert_eq!(OutboundEndpoint::from(endpoint).url_of(&request).unwrap().as_str(), expected);
     }
 }
 

@@ -21,7 +21,8 @@ use tokio::time::{Instant, timeout};
 
 use super::replication::Context;
 use super::state_machine::StateMachine;
-use super::types::{NodeId, Raft};
+use super::types::Raft;
+use crate::peer::NodeId;
 
 /// With a shorter round trip, waiting for the previous question costs less than asking more often.
 const DISTANT: Duration = Duration::from_millis(2);

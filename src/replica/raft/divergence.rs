@@ -18,8 +18,8 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::log::LogStore;
-use super::types::NodeId;
 use super::wire::{AppendEntriesRequest, LogId, Vote};
+use crate::peer::NodeId;
 
 /// The row with the entries on both sides of each change of term. It sorts after all that a backup copies.
 const TERM_CHANGES: &[u8] = b"\xffterms";

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::types::{NodeId, StoredMembership};
+use super::types::StoredMembership;
+use crate::peer::NodeId;
 
 /// The role of each member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -61,22 +61,22 @@
 //!   forgets the lease that it granted.
 
 mod applied;
-mod compaction;
+pub mod compaction;
 mod confirmation;
 mod divergence;
 mod election;
 mod errors;
-mod feed;
+pub mod feed;
 mod io_timer;
-mod log;
+pub mod log;
 mod member_changes;
-mod membership;
+pub mod membership;
 mod proposer;
 mod raft_group;
 mod read_index;
 mod replacement;
 mod replay;
-mod replication;
+pub mod replication;
 mod round_trips;
 mod scrub_markers;
 mod shared_query;
@@ -97,19 +97,11 @@ mod vitals;
 pub mod wire;
 
 pub use applied::{applied_entry, applied_index};
-pub use compaction::HoldLimit;
 pub use confirmation::question_spacing;
-pub use feed::{
-    Change, Commit, Dependent, Feed, Kind, Notice, Progress, Received, Signal, Subscription,
-    revocations,
-};
-pub use log::{LogRange, LogStore, LoggedCommand, Options as LogOptions};
-pub use membership::{Follower, LAG_MAX};
 pub use proposer::{Proposal, ProposalOutcome, Proposer};
 pub use raft_group::RaftGroup;
 pub use read_index::{ConfirmLeadership, READ_TIMEOUT};
 pub use replay::{Replay, apply_log, found_alone};
-pub use replication::CHECKPOINT;
 pub use round_trips::PING_AGE_MAX;
 pub use shared_query::SharedQuery;
 pub use start_checks::{

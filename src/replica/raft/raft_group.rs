@@ -26,7 +26,8 @@ use super::feed::Feed;
 use super::io_timer::IoTimer;
 use super::log::LogStore;
 use super::read_index::{ConfirmLeadership, READ_TIMEOUT, read_index};
-use super::replication::{Context, Network, ReadFlag, Receiver, Server, Traffic, routes};
+use super::replication::snapshot::Receiver;
+use super::replication::{Context, Network, ReadFlag, Server, Traffic, routes};
 use super::round_trips::RoundTrips;
 use super::shared_query::SharedQuery;
 use super::state_machine::StateMachine;
@@ -35,9 +36,10 @@ use super::status::{
     quorum_age,
 };
 use super::timing::Timing;
-use super::types::{LogId, NodeId, Peer, Raft};
+use super::types::{LogId, Raft};
 use super::wire;
 use crate::peer::{Addresses, Connector, PeerIdentity};
+use crate::peer::{NodeId, Peer};
 use crate::storage::Pace;
 
 /// A handle on a Raft group. Cheap to clone.

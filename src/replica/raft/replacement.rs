@@ -38,7 +38,7 @@ impl RaftGroup {
         self.keeps_state_back.store(keep, Ordering::Relaxed);
     }
 
-    /// Replaces the state of this node by a checkpoint of the leader, the answer at [`CHECKPOINT`](super::CHECKPOINT). Returns the last entry
+    /// Replaces the state of this node by a checkpoint of the leader, the answer at [`CHECKPOINT`](super::replication::CHECKPOINT). Returns the last entry
     /// that it has. Meanwhile this node takes no entries, so it counts for no majority.
     pub async fn replace_state<S, E>(
         &self,

@@ -12,8 +12,10 @@ use super::applied::{Position, applied_entry, read_applied};
 use super::log::LogStore;
 use super::membership::append_sole_voter;
 use super::state_machine::record_nodes;
-use super::types::{self, Membership, NodeId, Peer, StoredMembership, log_id};
+use super::types;
+use super::types::{Membership, StoredMembership, log_id};
 use super::wire::{Body, Entry, LogId, Vote};
+use crate::peer::{NodeId, Peer};
 use crate::storage::State;
 
 /// Buckets whose revision is set in one batch.

@@ -13,7 +13,8 @@ use tokio::time::Instant;
 
 use super::replication::Context;
 use super::state_machine::StateMachine;
-use super::types::{NodeId, Raft};
+use super::types::Raft;
+use crate::peer::NodeId;
 
 const PING_INTERVAL: Duration = Duration::from_millis(500);
 /// Age at which a measurement is discarded.

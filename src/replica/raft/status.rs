@@ -9,8 +9,9 @@ use tokio::sync::watch;
 
 use super::member_changes::Roles;
 use super::state_machine::StateMachine;
-use super::types::{LogId, Metrics, NodeId, Peer, Raft, Term, Vote};
+use super::types::{LogId, Metrics, Raft, Term, Vote};
 use crate::peer::Addresses;
+use crate::peer::{NodeId, Peer};
 
 /// The leader, as far as this node knows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

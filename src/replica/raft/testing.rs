@@ -15,9 +15,10 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2, RaftSnapshotBuilder};
 
 use super::types::{
-    Entry, EntryPayload, LogId, NodeId, Peer, Response, Snapshot, SnapshotMeta, StoredMembership,
-    TypeConfig, Vote, log_id,
+    Entry, EntryPayload, LogId, Response, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,
+    Vote, log_id,
 };
+use crate::peer::{NodeId, Peer};
 
 /// A request of the leader of term 1 with the entries after `prev` up to `last`; none if the two are equal.
 pub(super) fn append(prev: u64, last: u64) -> AppendEntriesRequest<TypeConfig> {

@@ -9,7 +9,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-pub use crate::peer::{NodeId, Peer};
+use crate::peer::{NodeId, Peer};
 use bytes::Bytes;
 use kvdb_rows::kv::Outcome;
 use openraft::RaftTypeConfig;

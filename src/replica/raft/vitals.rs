@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::io_timer::PULSE_INTERVAL;
 use super::raft_group::RaftGroup;
-use super::types::NodeId;
+use crate::peer::NodeId;
 
 impl RaftGroup {
     /// The time for which Raft's thread has been blocked.

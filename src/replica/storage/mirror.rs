@@ -1,11 +1,11 @@
 //! Compares the state on disk with a simple reference in memory: both apply the same log entries, and must
 //! agree.
 
+use kvdb_rows::kv::{self, *};
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kvdb_core::kv::golden::{Machine, run_scripts};
-use kvdb_core::kv::{self, *};
+use kvdb_engine::golden::{Machine, run_scripts};
 use kvdb_rows::error::Result;
 use kvdb_rows::kv::memory::MemoryStore;
 use kvdb_rows::kv::store::View;

@@ -213,7 +213,7 @@ mod tests {
 
     #[test]
     fn each_kind_of_disk_has_its_speed() {
-        use DiskSpeed::{Cached, Fast, Slow};
+        use self::DiskSpeed::{Cached, Fast, Slow};
         let speed = |micros| disk(micros).speed();
         assert_eq!(
             [0, 25, 40, 100, 250, 350, 500].map(speed),

@@ -1,4 +1,4 @@
-//! The limits of names and rows. `kvdb-core` has the other limits of the data model.
+//! The limits of names and rows. `kvdb-engine` has the other limits of the data model.
 
 /// Maximum length of a key, in bytes: a key is an index entry, not a document (the hosted service: 128).
 pub const KEY_BYTES_MAX: usize = 1024;

@@ -9,13 +9,13 @@
 //!   changes happen one after the other, and buckets do not wait for each other.
 //! - A **row** is one entry of a bucket: a name in a table, and a value. Keys are rows, and so are scripts,
 //!   tokens, and the policy ([`keyspace`]).
-//! - A **transaction** reads rows of one bucket and collects writes (`Transaction` in `kvdb-core`). Each call of a client
+//! - A **transaction** reads rows of one bucket and collects writes (`Transaction` in `kvdb-engine`). Each call of a client
 //!   runs in one. Only the leader runs transactions that write.
 //! - A **command** is what a transaction leaves behind: the rows to write, with their values ([`Command`]).
 //!   It becomes one entry of the Raft log. Followers never run the script that made it.
 //! - The **head** of a bucket is the id of the command that was applied last ([`BucketMeta::head`]).
 //! - An **overlay** holds the writes of commands that the leader has proposed, but not yet seen applied
-//!   (`Overlay` in `kvdb-core`).
+//!   (`Overlay` in `kvdb-engine`).
 //! - An **outcome** says what a command did when it was applied: everything, or nothing ([`Outcome`]).
 //!
 //! # A command names its predecessor
@@ -69,7 +69,7 @@
 //!
 //! A bucket has a time of its own: the latest that any command applied to it had. A row expires when this time
 //! reaches its expiry time, on all nodes at the same place in the log. The module `transaction` of
-//! `kvdb-core` says how a transaction treats rows that are about to expire, and its module `expiry` deletes them.
+//! `kvdb-engine` says how a transaction treats rows that are about to expire, and its module `expiry` deletes them.
 //!
 //! # The directory
 //!
@@ -90,7 +90,7 @@
 //!
 //! - I/O, async code, clocks, randomness, and maps without an order. The caller passes in time and seeds;
 //!   `storage` implements [`Store`] and [`View`] on RocksDB, and [`memory`] does so for tests.
-//! - Transactions, and features such as indexes and jobs: they are in `kvdb-core`, and only make rows.
+//! - Transactions, and features such as indexes and jobs: they are in `kvdb-engine`, and only make rows.
 //! - The queue of calls of each bucket, and the decision when to answer: that is `executor`.
 //! - Lua: `script` runs scripts on a transaction.
 //! - Limits that differ between nodes: `apply` must not depend on configuration.

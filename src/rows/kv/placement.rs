@@ -1,6 +1,6 @@
 //! The placement of a bucket: whether this cluster serves it, and how far a move or an in-place restore has come.
 //!
-//! It is part of the bucket's meta row, from the first such step on. The module `moves` of `kvdb-core` has the steps that change it.
+//! It is part of the bucket's meta row, from the first such step on. The module `moves` of `kvdb-engine` has the steps that change it.
 
 use serde::{Deserialize, Serialize};
 

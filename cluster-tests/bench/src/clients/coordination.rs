@@ -3,8 +3,8 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use kvdb::bench::http::{Connection, Request};
-use kvdb::bench::{CALL_MAX, Client};
+use kvdb::cli::bench::generator::http::{Connection, Request};
+use kvdb::cli::bench::generator::{CALL_MAX, Client};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 

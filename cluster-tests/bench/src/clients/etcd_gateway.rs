@@ -3,7 +3,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use kvdb::bench::http::{Request, RequestGenerator, Response};
+use kvdb::cli::bench::generator::http::{Request, RequestGenerator, Response};
 
 use super::input::{RandomData, key};
 

@@ -5,8 +5,8 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use kvdb::bench::Client;
-use kvdb::bench::http::{Connection, Request, RequestGenerator, Response};
+use kvdb::cli::bench::generator::Client;
+use kvdb::cli::bench::generator::http::{Connection, Request, RequestGenerator, Response};
 
 /// Maximum duration of one attempt.
 pub const ATTEMPT_MAX: Duration = Duration::from_millis(300);

@@ -1,6 +1,6 @@
 //! Keys, values and operations, the same for each database.
 
-use kvdb::bench::Random;
+use kvdb::cli::bench::generator::Random;
 
 /// Bytes of a value.
 pub const VALUE_BYTES: usize = 256;

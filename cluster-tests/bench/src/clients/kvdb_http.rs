@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use kvdb::bench::http::{
+use kvdb::cli::bench::generator::http::{
     Connection, HttpClient, LineClient, LineGenerator, Request, RequestGenerator, Response,
 };
 use kvdb_replica::tls::ClientTls;

@@ -3,7 +3,7 @@
 use std::io::{self, Read as _, Write as _};
 use std::time::Instant;
 
-use kvdb::bench::{CALL_MAX, Client, Plan, StreamClient};
+use kvdb::cli::bench::generator::{CALL_MAX, Client, Plan, StreamClient};
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 

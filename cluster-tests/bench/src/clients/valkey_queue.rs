@@ -3,7 +3,7 @@
 use std::io::{self, Write as _};
 use std::time::Instant;
 
-use kvdb::bench::{CALL_MAX, Client, Plan};
+use kvdb::cli::bench::generator::{CALL_MAX, Client, Plan};
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 

@@ -7,7 +7,7 @@ use std::process::{Command, Output};
 use cluster_tests::location::free_port;
 use cluster_tests::relay::Relay;
 use cluster_tests::wait::holds;
-use kvdb::bench::Plan;
+use kvdb::cli::bench::generator::Plan;
 use nix::unistd::Uid;
 
 use super::cluster::READY;

@@ -15,7 +15,7 @@ pub fn counted_runs(benchmark: &Microbenchmark) -> u64 {
 }
 
 /// Runs a microbenchmark for callgrind.
-pub fn run(benchmark: &Microbenchmark) -> kvdb_core::error::Result<()> {
+pub fn run(benchmark: &Microbenchmark) -> kvdb_rows::error::Result<()> {
     let Routine { mut prepare, mut run } = benchmark.start()?;
     for number in 0..WARM_UP_RUNS + counted_runs(benchmark) {
         prepare.iter_mut().for_each(|prepare| prepare());

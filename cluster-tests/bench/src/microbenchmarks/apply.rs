@@ -2,8 +2,8 @@
 
 use std::hint::black_box;
 
-use kvdb_core::error::Result;
-use kvdb_core::kv::Command;
+use kvdb_rows::error::Result;
+use kvdb_rows::kv::Command;
 
 use super::fixture::{self, apply_all};
 use super::microbenchmark::Routine;

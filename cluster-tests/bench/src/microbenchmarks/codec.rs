@@ -2,10 +2,10 @@
 
 use std::hint::black_box;
 
-use kvdb_core::encoding;
-use kvdb_core::error::Result;
-use kvdb_core::kv::Command;
 use kvdb_replica::raft::wire::{AppendEntriesRequest, Body, Entry, LogId, Vote};
+use kvdb_rows::encoding;
+use kvdb_rows::error::Result;
+use kvdb_rows::kv::Command;
 
 use super::fixture::{self, TERM};
 use super::microbenchmark::Routine;

@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use cluster_tests::location::free_port;
-use kvdb_core::encoding;
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::CommandId;
 use kvdb_node::config::{Config, Options, OwnId};
-use kvdb_node::node::Node;
+use kvdb_node::member::Node;
 use kvdb_replica::raft::{Proposal, ProposalOutcome, Proposer};
+use kvdb_rows::encoding;
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::kv::CommandId;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 
@@ -71,7 +71,7 @@ impl Cluster {
         let proposer = {
             let _inside = raft.enter();
             // Outcomes are reported on this thread, too.
-            Proposer::new(leader.group().raft().raft().clone(), raft.handle().clone())
+            Proposer::new(leader.database().raft().raft().clone(), raft.handle().clone())
         };
         let command = fixture::command(
             0,
@@ -98,7 +98,7 @@ impl Cluster {
                 assert_eq!(outcome, Some(ProposalOutcome::Conflict));
             }
             // Otherwise timing decides if the followers learn of this commit in a message of its own, or with the next entry.
-            let applied = || self.nodes.iter().map(|node| node.group().raft().applied_index());
+            let applied = || self.nodes.iter().map(|node| node.database().raft().applied_index());
             let last = applied().map(|index| *index.borrow()).max().unwrap_or_default();
             for mut index in applied() {
                 index.wait_for(|index| *index >= last).await.expect("the node runs");
@@ -119,7 +119,7 @@ impl Drop for Cluster {
 async fn leader(nodes: &[Node]) -> Result<&Node> {
     let begun = Instant::now();
     while begun.elapsed() < READY_TIME {
-        let mut ready = nodes.iter().filter(|node| node.group().is_ready_leader());
+        let mut ready = nodes.iter().filter(|node| node.database().is_ready_leader());
         let followers = nodes.iter().filter(|node| node.is_ready()).count();
         if let Some(leader) = ready.next()
             && followers == nodes.len()

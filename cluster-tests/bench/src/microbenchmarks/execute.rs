@@ -3,12 +3,16 @@
 use std::hint::black_box;
 use std::sync::Arc;
 
-use kvdb_core::encoding;
-use kvdb_core::error::Result;
-use kvdb_core::kv::{
-    BucketMeta, BucketName, Condition, Credential, Finished, Key, Lifetime, Operation, Overlay,
-    Permission, SharedView, Transaction, grant, store, transaction,
-};
+use kvdb_engine::access::authority::grant;
+use kvdb_engine::operations::operation::{Condition, Operation};
+use kvdb_engine::policy::Credential;
+use kvdb_engine::policy::permission::Permission;
+use kvdb_engine::transaction;
+use kvdb_engine::transaction::overlay::Overlay;
+use kvdb_engine::transaction::{Finished, Lifetime, Transaction};
+use kvdb_rows::encoding;
+use kvdb_rows::error::Result;
+use kvdb_rows::kv::{BucketMeta, BucketName, Key, SharedView, store};
 
 use super::fixture::{self, BATCH, BUCKET, NOW};
 use super::microbenchmark::Routine;

@@ -5,14 +5,15 @@
 //! a batch can be applied any number of times.
 
 use bytes::Bytes;
-use kvdb_core::encoding;
-use kvdb_core::error::Result;
-use kvdb_core::kv::memory::MemoryStore;
-use kvdb_core::kv::{
-    BucketId, BucketMeta, BucketName, Command, CommandId, DIRECTORY, Effect, Key, Outcome,
-    PolicyPatch, Record, Replaced, Row, Script, ScriptMode, ScriptName, Store, Write, apply, store,
-};
+use kvdb_engine::policy::PolicyPatch;
 use kvdb_replica::storage::{DataDir, State, Tuning};
+use kvdb_rows::encoding;
+use kvdb_rows::error::Result;
+use kvdb_rows::kv::memory::MemoryStore;
+use kvdb_rows::kv::{
+    BucketId, BucketMeta, BucketName, Command, CommandId, DIRECTORY, Effect, Key, Outcome, Record,
+    Replaced, Row, Script, ScriptMode, ScriptName, Store, Write, apply, store,
+};
 
 pub(super) const BATCH: usize = 64;
 pub(super) const BUCKET: BucketId = BucketId(7);

@@ -8,11 +8,11 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use kvdb_core::error::{Error, Result};
-use kvdb_http::Service;
 use kvdb_node::config::{Config, CreateBuckets, Options};
-use kvdb_node::node::Node;
+use kvdb_node::member::Node;
 use kvdb_replica::peer::{ForwardTarget, Forwarded};
+use kvdb_rows::error::{Error, Result};
+use kvdb_server::http::Service;
 use tokio::runtime::Runtime;
 
 use super::fixture;
@@ -66,7 +66,7 @@ impl HttpLayer {
             layer.request(&request("PUT", &path, Bytes::from_static(b"1000000000")), 200);
         }
         // Moves the keys from memory into a file: the index in memory has a random layout.
-        layer.runtime.block_on(layer.node.group().raft().snapshot())?;
+        layer.runtime.block_on(layer.node.database().raft().snapshot())?;
         Ok(layer)
     }
 

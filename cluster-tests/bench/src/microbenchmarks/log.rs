@@ -8,10 +8,10 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use kvdb_core::encoding;
-use kvdb_core::error::Result;
+use kvdb_replica::raft::log::{self, LogStore};
 use kvdb_replica::raft::types::{Entry, EntryPayload, IOFlushed, Payload, log_id};
-use kvdb_replica::raft::{LogOptions, LogStore};
+use kvdb_rows::encoding;
+use kvdb_rows::error::Result;
 use openraft::storage::RaftLogStorage;
 
 use super::fixture::{self, TERM};
@@ -38,7 +38,7 @@ struct Log {
 impl Log {
     fn open() -> Result<Self> {
         let directory = tempfile::tempdir()?;
-        let options = LogOptions { segment_bytes: SEGMENT_BYTES, ..LogOptions::default() };
+        let options = log::Options { segment_bytes: SEGMENT_BYTES, ..log::Options::default() };
         let store = LogStore::open_with(&directory.path().join("log"), options)?;
         let encoded = |command| Ok(Bytes::from(encoding::encode(&command)?));
         Ok(Log {

@@ -1,6 +1,6 @@
 //! A microbenchmark, and the function that runs it to be measured.
 
-use kvdb_core::error::Result;
+use kvdb_rows::error::Result;
 
 /// One microbenchmark.
 pub struct Microbenchmark {

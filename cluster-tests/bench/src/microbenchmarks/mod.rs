@@ -23,7 +23,7 @@ mod log;
 mod microbenchmark;
 mod script;
 
-use kvdb_core::error::Result;
+use kvdb_rows::error::Result;
 
 pub use microbenchmark::{Microbenchmark, Routine, measured};
 

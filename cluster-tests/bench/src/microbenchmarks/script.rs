@@ -4,10 +4,13 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use kvdb_core::error::Result;
-use kvdb_core::kv::{Credential, Overlay, ScriptName, SharedView, Transaction};
 use kvdb_engine::eval::prepare;
+use kvdb_engine::policy::Credential;
 use kvdb_engine::script::{HttpRequest, Limits, ScriptCall, Vm, Watchdog};
+use kvdb_engine::transaction::Transaction;
+use kvdb_engine::transaction::overlay::Overlay;
+use kvdb_rows::error::Result;
+use kvdb_rows::kv::{ScriptName, SharedView};
 
 use super::fixture::{self, BUCKET, NOW};
 use super::microbenchmark::Routine;

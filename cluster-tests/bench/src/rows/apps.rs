@@ -7,8 +7,10 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use cluster_tests::launch::Launch;
 use cluster_tests::wait::holds;
-use kvdb::bench::http::{Connection, HttpClient, Request, RequestGenerator, Response};
-use kvdb::bench::{Plan, Report};
+use kvdb::cli::bench::generator::http::{
+    Connection, HttpClient, Request, RequestGenerator, Response,
+};
+use kvdb::cli::bench::generator::{Plan, Report};
 use serde_json::{Value, json};
 
 use super::background::Background;

@@ -6,7 +6,7 @@ use std::path::Path;
 use cluster_tests::launch::Launch;
 use cluster_tests::scenario::Scenario;
 use cluster_tests::wait::holds;
-use kvdb::bench::http::Request;
+use kvdb::cli::bench::generator::http::Request;
 use serde_json::{Value, json};
 
 use super::records::{AUTHORS, article, command, create, insert, rate, rate_with_cache};

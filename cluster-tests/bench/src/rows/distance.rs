@@ -7,7 +7,7 @@ use cluster_tests::launch::{BENCH_KEEP_ENTRIES, CLUSTER_SECRET, Launch};
 use cluster_tests::relay::{Link, Relay};
 use cluster_tests::status::Status;
 use cluster_tests::wait::holds;
-use kvdb::bench::Plan;
+use kvdb::cli::bench::generator::Plan;
 
 use super::row::{Measured, Row};
 use crate::clients::Operation;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use cluster_tests::launch::Launch;
 use cluster_tests::process::binary;
 use cluster_tests::relay::{Link, Relay};
-use kvdb::bench::Plan;
+use kvdb::cli::bench::generator::Plan;
 
 use super::rates::check_total;
 use super::released::{self, short_rounds};

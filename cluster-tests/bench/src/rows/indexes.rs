@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use cluster_tests::launch::Launch;
-use kvdb::bench::http::{Connection, Request};
+use kvdb::cli::bench::generator::http::{Connection, Request};
 
 use super::background::Background;
 use super::records::{article, command, create, insert, rate};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cluster_tests::lab::Delayed;
 use cluster_tests::process::binary;
-use kvdb::bench::Plan;
+use kvdb::cli::bench::generator::Plan;
 
 use super::released;
 use super::row::{Measure, Measured, Row};
@@ -77,7 +77,7 @@ pub(super) const NVME_CALL: Row =
     });
 pub(super) const NVME_RELEASED: Row =
     released::row("nvme-released", "the same script", |testbed| by_release(testbed, NVME, CLIENTS));
-/// One client has no reads that could overlap, so it can only lose by a rehearsal.
+/// One client has no reads that could overlap, so it can only lose by a prefetch.
 pub(super) const NVME_ALONE_RELEASED: Row = Row {
     target: 0.95,
     ..released::row("nvme-alone-released", "the same script, one client", |testbed| {

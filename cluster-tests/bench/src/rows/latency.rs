@@ -1,6 +1,6 @@
 //! Rows that measure how long a call takes.
 
-use kvdb::bench::{Plan, Report};
+use kvdb::cli::bench::generator::{Plan, Report};
 
 use super::row::Measured;
 use crate::clients::Operation;

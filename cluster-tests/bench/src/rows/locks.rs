@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use kvdb::bench::{CALL_MAX, Plan, Report};
+use kvdb::cli::bench::generator::{CALL_MAX, Plan, Report};
 
 use super::row::{Measured, Row};
 use crate::clients::coordination::{Contender, Grants};

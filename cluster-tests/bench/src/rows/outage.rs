@@ -4,8 +4,8 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use kvdb::bench::http::RequestGenerator;
-use kvdb::bench::{Pace, Plan, run};
+use kvdb::cli::bench::generator::http::RequestGenerator;
+use kvdb::cli::bench::generator::{Pace, Plan, run};
 
 use super::row::Measured;
 use crate::clients::etcd_gateway::GatewayPuts;

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use cluster_tests::cluster::CliOutput;
 use cluster_tests::wait::holds;
-use kvdb::bench::http::{Connection, HttpClient, Request, RequestGenerator, Response};
+use kvdb::cli::bench::generator::http::{
+    Connection, HttpClient, Request, RequestGenerator, Response,
+};
 use serde_json::{Value, json};
 
 use crate::clients::RandomData;

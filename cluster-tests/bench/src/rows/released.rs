@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use cluster_tests::launch::Launch;
 use cluster_tests::process;
 use cluster_tests::tools::released_binary;
-use kvdb::bench::Plan;
+use kvdb::cli::bench::generator::Plan;
 
 use super::rates::check_accounts;
 use super::row::{Measure, Measured, Row};

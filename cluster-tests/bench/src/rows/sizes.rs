@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use cluster_tests::launch::Launch;
-use kvdb::bench::Report;
+use kvdb::cli::bench::generator::Report;
 
 use super::row::Measured;
 use crate::clients::Operation;

@@ -14,8 +14,8 @@ use cluster_tests::launch::Launch;
 use cluster_tests::process::binary;
 use cluster_tests::wait::holds;
 use cluster_tests::watcher::Watcher;
-use kvdb::bench::http::{Connection, HttpClient};
-use kvdb::bench::{Pace, Plan, Report};
+use kvdb::cli::bench::generator::http::{Connection, HttpClient};
+use kvdb::cli::bench::generator::{Pace, Plan, Report};
 
 use crate::clients::RandomData;
 use crate::databases::kvdb::KvdbCluster;

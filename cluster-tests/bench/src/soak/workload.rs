@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use kvdb::bench::http::{Request, RequestGenerator, Response};
+use kvdb::cli::bench::generator::http::{Request, RequestGenerator, Response};
 
 use crate::clients::RandomData;
 

@@ -1,4 +1,4 @@
-// The parts of the API's responses that the console uses. src/core/api has the definitions.
+// The parts of the API's responses that the console uses. src/engine/api has the definitions.
 
 /**
  * @typedef {{version: string, urls: string[], key: string | null, admin_key: string | null,

@@ -85,7 +85,7 @@ codes! {
     BucketMoved = "bucket_moved", MISDIRECTED_REQUEST, Never, No;
     /// There is no bucket of that name.
     BucketNotFound = "bucket_not_found", NOT_FOUND, Never, No;
-    /// The thing to create exists already, or a `check` of the transaction failed.
+    /// The request conflicts with the current state, as when the thing to create exists already, or a `check` fails.
     Conflict = "conflict", CONFLICT, Never, No;
     /// Stored data is damaged. The node does not answer with it.
     Corrupt = "corrupt", INTERNAL_SERVER_ERROR, Never, No;

@@ -1,6 +1,6 @@
 //! The error codes, paths and header names that the server and the Rust client share.
 //!
-//! They have their own crate so that `kvdb-core` needs no HTTP client. Programs use them through `kvdb-client`.
+//! They have their own crate so that `kvdb-engine` needs no HTTP client. Programs use them through `kvdb-client`.
 
 #![warn(missing_docs)]
 

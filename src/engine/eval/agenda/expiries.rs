@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use kvdb_core::kv::BucketId;
+use kvdb_rows::kv::BucketId;
 use parking_lot::Mutex;
 
 /// For each bucket with expiring rows, a time that is not after the first expiry. A sweep notes the next one.

@@ -1,14 +1,14 @@
 //! Tells the leader's tasks which buckets have new work, so that they need not scan for it.
 
 mod expiries;
-mod next_due;
 mod wakeups;
 
+use kvdb_rows::kv::{BucketId, Effect, Row, Table};
+
 pub use self::expiries::Expiries;
-pub use self::next_due::NextDue;
 pub use self::wakeups::Wakeups;
-use kvdb_core::kv::index::Catalog;
-use kvdb_core::kv::{BucketId, Effect, Row, Table};
+use crate::features::indexes::Catalog;
+use crate::features::jobs::next_due::NextDue;
 
 /// The work that the leader's tasks have not taken yet.
 #[derive(Default)]

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use kvdb_core::kv::BucketId;
+use kvdb_rows::kv::BucketId;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 

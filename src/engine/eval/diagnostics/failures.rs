@@ -7,14 +7,16 @@ use std::collections::{HashMap, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::{
-    BucketId, Credential, Policy, Response, Script, ScriptName, Transaction, authority,
-};
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::kv::{BucketId, Script, ScriptName};
 use parking_lot::Mutex;
 
 use super::logs::{LogKind, Logged, Logs};
+use crate::access::authority;
+use crate::policy::{Credential, Policy};
 use crate::script::{RejectedWrites, ScriptCall};
+use crate::transaction::Transaction;
+use crate::values::response::Response;
 
 /// Maximum number of scripts with failures. Beyond it, the one that failed least recently is forgotten.
 const SCRIPTS_MAX: usize = 250;
@@ -210,10 +212,10 @@ fn hide_details(error: Error, owner: bool, request: Option<String>) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use kvdb_core::error::Missing;
-    use kvdb_core::kv::PolicyPatch;
+    use kvdb_rows::error::Missing;
 
     use super::*;
+    use crate::policy::PolicyPatch;
 
     fn name(name: &str) -> ScriptName {
         ScriptName::parse(name).unwrap()

@@ -2,12 +2,12 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use kvdb_core::clock::wall_ms;
-use kvdb_core::kv::jobs::JobId;
-use kvdb_core::kv::{BucketId, TraceContext};
+use kvdb_rows::kv::BucketId;
 use parking_lot::Mutex;
 
+use crate::clock::wall_ms;
 use crate::script::ScriptCall;
+use crate::values::trace_context::TraceContext;
 
 /// Maximum bytes of a bucket's entries: about 5,000 short lines.
 const BUCKET_BYTES_MAX: usize = 1 << 20;
@@ -66,14 +66,14 @@ impl Logged {
 
     /// An attempt to send.
     pub fn of_send(
-        (job, cause): (&JobId, Option<TraceContext>),
+        (job, cause): (&str, Option<TraceContext>),
         time: u64,
         kind: LogKind,
         message: String,
     ) -> Self {
         let request = cause.map(|cause| cause.request.to_string()).unwrap_or_default();
         let (script, route) = Default::default();
-        Logged { time, script, request, job: job.to_string(), route, kind, message }
+        Logged { time, script, request, job: job.to_owned(), route, kind, message }
     }
 
     fn bytes(&self) -> usize {
@@ -173,7 +173,7 @@ impl Logs {
 
 #[cfg(test)]
 mod tests {
-    use kvdb_core::kv::ScriptName;
+    use kvdb_rows::kv::ScriptName;
 
     use super::*;
 

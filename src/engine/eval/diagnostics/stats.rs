@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use kvdb_core::kv::coordination::failures::failing_since;
-use kvdb_core::kv::{BucketId, ScriptName, View};
+use kvdb_rows::kv::{BucketId, ScriptName};
 use parking_lot::Mutex;
 
 use super::failures::Failures;
@@ -88,7 +87,7 @@ impl Stats {
     }
 
     /// Notes that a trigger has failed, and that it runs again after this time at the latest.
-    pub(in crate::eval) fn note_failing_trigger(&self, wait: Duration) {
+    pub(crate) fn note_failing_trigger(&self, wait: Duration) {
         let until = &mut *self.trigger_fails_until.lock();
         *until = (*until).max(Some(Instant::now() + wait + TRIGGER_MEMORY));
     }
@@ -98,7 +97,7 @@ impl Stats {
         self.trigger_fails_until.lock().is_some_and(|until| Instant::now() < until)
     }
 
-    pub(in crate::eval) fn note_failing_job(&self, bucket: BucketId, key: Bytes) {
+    pub(crate) fn note_failing_job(&self, bucket: BucketId, key: Bytes) {
         let mut jobs = self.failing_jobs.lock();
         if jobs.len() >= SCRIPTS_MAX {
             jobs.pop_first();
@@ -106,10 +105,8 @@ impl Stats {
         jobs.insert(bucket, key);
     }
 
-    /// The time since which a job in a bucket's work queues has been failing, if it has failed on this node.
-    pub fn job_failing_since(&self, view: &dyn View, bucket: BucketId) -> Option<u64> {
-        let key = self.failing_jobs.lock().get(&bucket)?.clone();
-        failing_since(view, bucket, key)
+    pub(crate) fn failing_job(&self, bucket: BucketId) -> Option<Bytes> {
+        self.failing_jobs.lock().get(&bucket).cloned()
     }
 
     /// The counts of a script.

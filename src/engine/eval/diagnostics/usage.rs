@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use kvdb_core::kv::BucketId;
+use kvdb_rows::kv::BucketId;
 use parking_lot::Mutex;
 
 use crate::script::ScriptCall;
@@ -144,7 +144,7 @@ impl Usage {
     }
 
     /// Counts the run of a trigger for its script. The bucket's total has it already, as a part of its request.
-    pub(in crate::eval) fn add_trigger(
+    pub(crate) fn add_trigger(
         &self,
         bucket: BucketId,
         call: &ScriptCall,
@@ -187,7 +187,7 @@ impl Usage {
 
 #[cfg(test)]
 mod tests {
-    use kvdb_core::kv::ScriptName;
+    use kvdb_rows::kv::ScriptName;
 
     use super::*;
 

@@ -1,8 +1,10 @@
 //! The calls of one turn share their policy, permissions, scripts and indexes, and yet see each change at once.
 
-use kvdb_core::kv::{Condition, Permission, TokenRequest, index};
-
 use super::*;
+use crate::access::token::TokenRequest;
+use crate::features::indexes;
+use crate::operations::operation::Condition;
+use crate::policy::permission::Permission;
 
 /// Changes an input of the next call, whose token it gets, without applying a command.
 type Change = fn(&mut Leader, &str);
@@ -46,7 +48,7 @@ fn patch(leader: &mut Leader, patch: PolicyPatch) {
 
 fn create_index(leader: &mut Leader, _: &str) {
     let definition = serde_json::from_str(r#"{"prefix":"x:","fields":["a"]}"#).unwrap();
-    let create = index::Change::Create(index::IndexName::parse("i").unwrap(), definition);
+    let create = indexes::Change::Create(indexes::IndexName::parse("i").unwrap(), definition);
     propose(leader, Operation::ChangeIndex(create.into()));
 }
 

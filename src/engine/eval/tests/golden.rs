@@ -1,14 +1,21 @@
 //! Parses the lines of the golden scripts, and prints their results.
 
 use goldenscript::ArgumentConsumer;
-use kvdb_core::kv::golden::arguments::{next, operation_of};
-use kvdb_core::kv::golden::display::show_name;
-use kvdb_core::kv::golden::{ScriptResult, run_directory};
-use kvdb_core::kv::jobs::{self, JobId};
-use kvdb_core::kv::{Effect, HostName, NamedToken, Record, Table, Write, index, migration};
-use kvdb_core::mutant::{Mutant, PLANTED};
+use kvdb_rows::kv::{Effect, Record, Table, Write};
+use kvdb_rows::mutant::{Mutant, PLANTED};
 
 use super::*;
+use crate::access::named_token::NamedToken;
+use crate::features::indexes::migration;
+use crate::features::jobs::JobId;
+use crate::features::jobs::request::{Action, Step};
+use crate::features::{indexes, jobs};
+use crate::golden::arguments::{next, operation_of};
+use crate::golden::display::show_name;
+use crate::golden::{ScriptResult, run_directory};
+use crate::operations::hosts::HostName;
+use crate::outbound::exchange;
+use crate::policy;
 use crate::script::CallKind;
 
 #[test]
@@ -111,7 +118,7 @@ impl Runner {
                 permissions: "monitor".to_owned(),
                 prefix: String::new(),
                 ttl: 60,
-                secret: kv::policy::KeyHash::of("secret")?,
+                secret: policy::KeyHash::of("secret")?,
             })),
             "revoke" => BucketRequest::RevokeClusterToken(next(args)?.to_owned()),
             "cancel" => BucketRequest::ChangeJobs(Box::new(jobs::Change::Cancel(JobId::parse(
@@ -131,10 +138,10 @@ impl Runner {
                 BucketRequest::Maintenance(Maintenance::RaiseVersion(next(args)?.parse()?))
             }
             "restore" => {
-                let step = kv::moves::Step::RestoreTo {
+                let step = crate::features::moves::Step::RestoreTo {
                     id: 1,
                     epoch: 0,
-                    point: kvdb_core::kv::placement::Point { revision: 1, digest: 0 },
+                    point: kvdb_rows::kv::placement::Point { revision: 1, digest: 0 },
                 };
                 BucketRequest::Place(Box::new(PlacingRequest {
                     name: bucket,
@@ -152,7 +159,7 @@ impl Runner {
         let version = args.take_key("version").map_or(Ok(job.version), str::parse)?;
         let action = match next(args) {
             Ok(status) => {
-                Action::Settle(jobs::Response { status: status.parse()?, ..Default::default() })
+                Action::Settle(exchange::Response { status: status.parse()?, ..Default::default() })
             }
             Err(_) => Action::of(&id, job, &Arc::default()),
         };
@@ -168,8 +175,8 @@ fn operation(verb: &str, args: &mut ArgumentConsumer) -> ScriptResult<Operation>
             Operation::ChangePolicy(Box::new(PolicyPatch { max_keys, ..PolicyPatch::default() }))
         }
         "index" => {
-            let name = index::IndexName::parse(next(args)?)?;
-            Operation::ChangeIndex(Box::new(index::Change::Create(
+            let name = indexes::IndexName::parse(next(args)?)?;
+            Operation::ChangeIndex(Box::new(indexes::Change::Create(
                 name,
                 serde_json::from_str(next(args)?)?,
             )))
@@ -242,7 +249,7 @@ fn show(Evaluation { output, step, wake, .. }: &Evaluation) -> String {
 fn show_effect(effect: &Effect) -> String {
     let show_write = |Write { row, value }: &Write| match (row.table, value) {
         (Table::Key, Some(value)) => {
-            let record: Record = kvdb_core::encoding::decode("record", value).unwrap();
+            let record: Record = kvdb_rows::encoding::decode("record", value).unwrap();
             format!("{}={}", show_name(row), record.value.escape_ascii())
         }
         (Table::Key, None) => format!("-{}", show_name(row)),

@@ -6,7 +6,7 @@
 //! ```text
 //! run SCRIPT [body=] [HEADER=VALUE…] [signed=KEY]   calls a script; `signed` adds an HMAC of x-timestamp and the body
 //! resume [BODY]             does the work that the last suspended call waits for, and runs it again
-//! set | incr | delete | put-script …                the operations of `core/kv/golden/`
+//! set | incr | delete | put-script …                the operations of `engine/golden/`
 //! create NAME | drop | policy max_keys=N | secret-key KEY | bind HOST | cluster-token NAME | revoke ID
 //! job ID | settle ID STATUS | cancel ID | index NAME JSON | build | migration SCRIPT PREFIX | migrate SCRIPT
 //! tick | sweep ROWS | version N | restore | wait MS
@@ -16,15 +16,11 @@
 //! `UPDATE_GOLDENFILES=1 make test` rewrites the expected output: read the difference.
 
 mod call_cache;
-mod coordination;
 mod golden;
-mod queue_failures;
-mod queue_guarantees;
 mod reruns;
 mod retries;
 mod script_tokens;
 mod time_reset;
-mod triggers;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -32,33 +28,44 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvdb_core::error::Result;
-use kvdb_core::kv::memory::MemoryStore;
-use kvdb_core::kv::{
-    self, BucketId, BucketName, Command, CommandId, Credential, DIRECTORY, IdempotencyKey,
-    PolicyPatch, ScriptName, SecretName, SharedView, Transaction, idempotency, store,
+use kvdb_rows::error::Result;
+use kvdb_rows::kv;
+use kvdb_rows::kv::memory::MemoryStore;
+use kvdb_rows::kv::{
+    BucketId, BucketName, Command, CommandId, DIRECTORY, ScriptName, SharedView, store,
 };
 use sha2::{Digest, Sha256};
 
-use super::*;
-use crate::script::{Entropy, HashCost, HttpRequest, ScriptCall, Suspension, Vm, Watchdog};
+pub(crate) use super::*;
+use crate::eval::diagnostics::stats::Stats;
+use crate::features::apps::push;
+use crate::operations::idempotency;
+use crate::operations::idempotency::IdempotencyKey;
+use crate::outbound::exchange;
+use crate::policy::{Credential, PolicyPatch};
+use crate::script::suspension::Suspension;
+use crate::script::suspension::password::HashCost;
+use crate::script::{Entropy, HttpRequest, ScriptCall, Vm, Watchdog};
+use crate::secrets::SecretName;
+use crate::transaction;
+use crate::transaction::Transaction;
 
-const CLUSTER: &str = "cluster";
+pub(crate) const CLUSTER: &str = "cluster";
 const JOB: &str = "kvdb.set('done', kvdb.job.id) assert(not kvdb.job.args)";
 
 /// A leader without a log or threads.
-struct Leader {
-    store: MemoryStore,
-    bucket: BucketId,
-    overlays: BTreeMap<BucketId, Overlay>,
-    proposed: Vec<Command>,
+pub(crate) struct Leader {
+    pub(crate) store: MemoryStore,
+    pub(crate) bucket: BucketId,
+    pub(crate) overlays: BTreeMap<BucketId, Overlay>,
+    pub(crate) proposed: Vec<Command>,
     sequence: Cell<u64>,
     draws: Cell<u64>,
-    now: u64,
-    stats: Stats,
-    vm: Option<Vm>,
+    pub(crate) now: u64,
+    pub(crate) stats: Stats,
+    pub(crate) vm: Option<Vm>,
     /// The node's limits on the keys and the bytes of a bucket.
-    quotas: [u64; 2],
+    pub(crate) quotas: [u64; 2],
 }
 
 struct NoTimeLimit;
@@ -69,16 +76,16 @@ impl Watchdog for NoTimeLimit {
     }
 }
 
-fn name(text: &str) -> ScriptName {
+pub(crate) fn name(text: &str) -> ScriptName {
     ScriptName::parse(text).unwrap()
 }
 
-fn call(script: &str, request: HttpRequest) -> ScriptCall {
+pub(crate) fn call(script: &str, request: HttpRequest) -> ScriptCall {
     ScriptCall::new(name(script), BTreeMap::new(), request)
 }
 
 impl Leader {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let mut leader = Leader {
             store: MemoryStore::default(),
             bucket: BucketId(2),
@@ -94,22 +101,19 @@ impl Leader {
         let [secret_key, write_key, signing_key] = ["s", "w", "g"].map(|key| Some(key.to_owned()));
         let policy = PolicyPatch { secret_key, write_key, signing_key, ..PolicyPatch::default() };
         leader.commit(BucketRequest::Maintenance(Maintenance::RaiseVersion(
-            kvdb_core::version::FLOOR,
+            kvdb_rows::version::FLOOR,
         )));
         leader.commit(BucketRequest::CreateBucket(BucketName::parse("b").unwrap(), policy.into()));
         leader.operate(Operation::SetSecret(
             SecretName::parse("S").unwrap(),
             Some("hunter22".into()),
         ));
-        leader.operate(Operation::Push(Box::new(kv::push::Push {
+        leader.operate(Operation::Push(Box::new(push::Push {
             config: serde_json::from_str(r#"{"endpoints": {"p": {"url": "http://127.0.0.1:1"}}}"#)
                 .unwrap(),
             scripts: [(
                 name("job"),
-                kv::push::Content {
-                    sha256: Sha256::digest(JOB).into(),
-                    data: Some(JOB.to_owned()),
-                },
+                push::Content { sha256: Sha256::digest(JOB).into(), data: Some(JOB.to_owned()) },
             )]
             .into(),
             files: BTreeMap::new(),
@@ -120,13 +124,13 @@ impl Leader {
         leader
     }
 
-    fn request(&self, kind: BucketRequest, key: Option<IdempotencyKey>) -> Request {
+    pub(crate) fn request(&self, kind: BucketRequest, key: Option<IdempotencyKey>) -> Request {
         let seed = self.sequence.get();
         Request::new(kind, key, seed, || Entropy([seed as u8; 32]))
     }
 
     /// Evaluates a request, and proposes its command.
-    fn evaluate(&mut self, request: &Request) -> Evaluation {
+    pub(crate) fn evaluate(&mut self, request: &Request) -> Evaluation {
         let bucket = match request.kind {
             BucketRequest::CreateBucket(..)
             | BucketRequest::BindHost(..)
@@ -182,7 +186,7 @@ impl Leader {
         evaluation
     }
 
-    fn apply(&mut self) {
+    pub(crate) fn apply(&mut self) {
         for command in self.proposed.drain(..) {
             let outcome = kv::apply(&mut self.store, 1, command.id.seq, &command).unwrap();
             assert_ne!(outcome, kv::Outcome::Conflict);
@@ -192,7 +196,7 @@ impl Leader {
     }
 
     /// Runs a request that must succeed.
-    fn commit(&mut self, kind: BucketRequest) {
+    pub(crate) fn commit(&mut self, kind: BucketRequest) {
         match self.evaluate(&self.request(kind, None)).output {
             Output::Wrote(_, result) | Output::Read(result) => drop(result.unwrap()),
             _ => panic!("the request did not finish"),
@@ -200,12 +204,12 @@ impl Leader {
         self.apply();
     }
 
-    fn operate(&mut self, operation: Operation) {
+    pub(crate) fn operate(&mut self, operation: Operation) {
         self.commit(BucketRequest::Operation(operation, Credential::new("s"), None));
     }
 
-    fn read(&self) -> Transaction {
-        kv::transaction::read_only(Arc::new(self.store.clone()), self.bucket, self.now)
+    pub(crate) fn read(&self) -> Transaction {
+        transaction::read_only(Arc::new(self.store.clone()), self.bucket, self.now)
             .unwrap()
             .unwrap()
     }
@@ -214,7 +218,7 @@ impl Leader {
 /// Does the executor's work between two runs. A fetch gets this body.
 fn resume(request: &mut Request, work: Suspension, body: &str) {
     let response =
-        kv::jobs::Response { status: 200, body: body.to_owned().into(), ..Default::default() };
+        exchange::Response { status: 200, body: body.to_owned().into(), ..Default::default() };
     match work {
         Suspension::Fetch(fetch) => request.add_response(*fetch, response),
         Suspension::Password(input) => {

@@ -2,22 +2,24 @@
 
 use std::collections::BTreeSet;
 
-use kvdb_core::kv::{Condition, Key, Lifetime};
+use kvdb_rows::kv::Key;
 
 use super::*;
+use crate::operations::operation::Condition;
+use crate::transaction::Lifetime;
 
 /// Each function that returns a random value: the file that draws it, and an expression that calls it.
 const FUNCTIONS: &[(&str, &str)] = &[
-    ("functions/encoding.rs", "kvdb.uuid()"),
-    ("functions/tokens.rs", "kvdb.access_token({permissions = {'read'}})"),
-    ("functions/jobs/mod.rs", "kvdb.schedule('job')"),
-    ("functions/jobs/mod.rs", "kvdb.send('p', {})"),
-    ("functions/app/password.rs", "kvdb.password.hash('p')"),
-    ("functions/app/password.rs", MARKER),
-    ("functions/coordination.rs", "queue.push('q', '')"),
-    ("functions/coordination.rs", "queue.push('q', '', {delay = 1})"),
-    ("functions/coordination.rs", "(queue.push('q', '') and queue.take('q').receipt:sub(-12))"),
-    ("functions/library.rs", NUMBER),
+    ("script/functions/encoding.rs", "kvdb.uuid()"),
+    ("script/functions/tokens.rs", "kvdb.access_token({permissions = {'read'}})"),
+    ("features/jobs/lua/mod.rs", "kvdb.schedule('job')"),
+    ("features/jobs/lua/mod.rs", "kvdb.send('p', {})"),
+    ("features/apps/lua/password.rs", "kvdb.password.hash('p')"),
+    ("features/apps/lua/password.rs", MARKER),
+    ("features/coordination/lua.rs", "queue.push('q', '')"),
+    ("features/coordination/lua.rs", "queue.push('q', '', {delay = 1})"),
+    ("features/coordination/lua.rs", "(queue.push('q', '') and queue.take('q').receipt:sub(-12))"),
+    ("script/functions/library.rs", NUMBER),
 ];
 /// A call has one marker, which never leaves the node: a request has the secret in its place.
 const MARKER: &str = "kvdb.secret_reference('S')";
@@ -26,12 +28,15 @@ const NUMBER: &str = "tostring(math.random(2^50))";
 
 #[test]
 fn the_list_has_every_function_that_draws_a_random_value() {
-    let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("script");
+    let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut found = Vec::new();
     for entry in walkdir::WalkDir::new(&root).into_iter().map(|entry| entry.unwrap()) {
         let file = entry.path().strip_prefix(&root).unwrap().to_str().unwrap();
         let draws: &[&str] = match file.rsplit('.').next() {
-            _ if entry.file_type().is_dir() || file.starts_with("tests") || file == "random.rs" => {
+            _ if entry.file_type().is_dir()
+                || file.contains("tests")
+                || file == "script/random.rs" =>
+            {
                 continue;
             }
             Some("rs") => &[".draw(", ".draw_number("],
@@ -42,9 +47,9 @@ fn the_list_has_every_function_that_draws_a_random_value() {
         found.extend(draws.iter().flat_map(|draw| text.matches(draw)).map(|_| file.to_owned()));
     }
     // `kvdb.schedule` and `kvdb.send` share one draw.
-    found.push("functions/jobs/mod.rs".to_owned());
+    found.push("features/jobs/lua/mod.rs".to_owned());
     // So do the IDs and the receipts of work queues.
-    found.extend(["functions/coordination.rs"; 2].map(str::to_owned));
+    found.extend(["features/coordination/lua.rs"; 2].map(str::to_owned));
     let mut listed: Vec<_> = FUNCTIONS.iter().map(|(file, _)| *file).collect();
     found.sort();
     listed.sort_unstable();
@@ -77,7 +82,7 @@ fn run(
             Output::Refused(error) => panic!("{source}: {error}"),
         };
         if let Suspension::Fetch(fetch) = &work {
-            let kv::jobs::Request { path, body, .. } = &fetch.send.request;
+            let crate::outbound::request::Request { path, body, .. } = &fetch.send.request;
             assert_eq!(
                 sent.insert(path[1..].to_owned(), text(body)),
                 None,

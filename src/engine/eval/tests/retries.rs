@@ -1,7 +1,7 @@
 //! The rules of retries that the golden scripts cannot express.
 
-use super::triggers::with_app;
 use super::*;
+use crate::features::triggers::tests::with_app;
 
 /// Calls the script `s` under an idempotency key.
 fn run(leader: &mut Leader, key: &str, headers: &[(&str, &str)]) -> Output {

@@ -1,7 +1,9 @@
 //! The rule for scripts that list token names. The cluster test `apps::script_tokens` covers every way of calling.
 
-use super::triggers::{push, with_app};
 use super::*;
+use crate::access::authority;
+use crate::features::triggers::tests::{push, with_app};
+use crate::policy;
 
 #[test]
 fn a_list_needs_valid_names() {
@@ -25,12 +27,12 @@ fn a_list_needs_valid_names() {
 /// Creates a named token that may run scripts, and returns its text.
 fn named_token(leader: &mut Leader, name: &str) -> String {
     let secret = "x".repeat(43);
-    let token = kv::NamedToken {
+    let token = crate::access::named_token::NamedToken {
         name: name.to_owned(),
         permissions: "execute".to_owned(),
         prefix: String::new(),
         ttl: 60,
-        secret: kv::policy::KeyHash::of(&secret).unwrap(),
+        secret: policy::KeyHash::of(&secret).unwrap(),
     };
     let create =
         BucketRequest::Operation(Operation::NameToken(Box::new(token)), Credential::new("s"), None);
@@ -63,9 +65,9 @@ fn only_the_owner_and_the_listed_tokens_may_call_and_each_has_a_name_in_logs() {
         });
         assert_eq!(runs, allowed, "{logged_as}");
         let name =
-            kv::authority::identify(&mut leader.read(), &Credential::new(secret)).unwrap().unwrap();
+            authority::identify(&mut leader.read(), &Credential::new(secret)).unwrap().unwrap();
         assert!(name.starts_with(logged_as), "{name}");
     }
-    assert_eq!(kv::authority::identify(&mut leader.read(), &Credential::new("wrong")), Ok(None));
-    assert_eq!(kv::authority::bucket_name(&leader.read()).as_deref(), Some("b"));
+    assert_eq!(authority::identify(&mut leader.read(), &Credential::new("wrong")), Ok(None));
+    assert_eq!(authority::bucket_name(&leader.read()).as_deref(), Some("b"));
 }

@@ -1,7 +1,7 @@
 //! Returning a bucket to the present after the clock was years ahead.
 
-use super::triggers::{push, with_app};
 use super::*;
+use crate::features::triggers::tests::{push, with_app};
 
 const YEARS: u64 = 5 * 365 * 86_400_000;
 
@@ -10,7 +10,7 @@ fn run(leader: &mut Leader, source: &str) -> String {
         name: name("now"),
         source: source.to_owned(),
         mode: Default::default(),
-        condition: kv::Condition::Any,
+        condition: crate::operations::operation::Condition::Any,
     });
     let request = leader.request(
         BucketRequest::Run(call("now", HttpRequest::default()), Credential::new("s")),
@@ -59,6 +59,6 @@ fn nothing_revives_and_jobs_and_limits_continue() {
         for n = 2, 901 do assert(queue.take('q', {{ttl = 30}}).payload == `{{(n - 1) % 900 + 1}}`, n) end kvdb.print(kvdb.now())"
     );
     assert_eq!(run(leader, &source), leader.now.to_string());
-    let (_, job) = kv::jobs::list(&leader.read(), b"", b"").next().unwrap().unwrap();
+    let (_, job) = crate::features::jobs::list(&leader.read(), b"", b"").next().unwrap().unwrap();
     assert_eq!(job.wake, leader.now + 58_000);
 }

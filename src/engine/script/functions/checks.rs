@@ -66,7 +66,7 @@ pub(super) fn install(
 }
 
 /// Adds them to one function of a table.
-pub(super) fn guard(
+pub(crate) fn guard(
     lua: &Lua,
     host: &Rc<Host>,
     table: &Table,

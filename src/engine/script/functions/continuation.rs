@@ -14,14 +14,14 @@ use crate::script::luau::stack::{raise, script_line};
 
 /// One of the two fields.
 #[derive(Clone)]
-pub(super) struct Continuation {
+pub(crate) struct Continuation {
     name: &'static str,
     /// Reads the field from the key `true`, and notes that.
     metatable: Table,
 }
 
 impl Continuation {
-    pub(super) fn new(lua: &Lua, host: &Rc<Host>, name: &'static str) -> mlua::Result<Self> {
+    pub(crate) fn new(lua: &Lua, host: &Rc<Host>, name: &'static str) -> mlua::Result<Self> {
         let read = function(lua, host, move |host, lua, (fields, wanted): (Table, Value)| {
             let other = if name == "more" { "cursor" } else { "more" };
             if wanted.as_string().is_some_and(|wanted| wanted == other) {
@@ -49,13 +49,13 @@ impl Continuation {
     }
 
     /// Sets the field for a script that has chosen its own limit.
-    pub(super) fn set(&self, lua: &Lua, fields: &Table, value: Bytes) -> mlua::Result<()> {
+    pub(crate) fn set(&self, lua: &Lua, fields: &Table, value: Bytes) -> mlua::Result<()> {
         fields.raw_set(self.name, lua_string(lua, value)?)?;
         self.guard(fields)
     }
 
     /// Sets the field so that the call fails unless it is read, or the script wants only the first item.
-    pub(super) fn watch(
+    pub(crate) fn watch(
         &self,
         host: &Host,
         lua: &Lua,

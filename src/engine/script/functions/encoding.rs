@@ -30,7 +30,7 @@ const LENIENT: GeneralPurposeConfig =
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent);
 
 /// All but the unreserved characters of RFC 3986.
-pub(super) const RESERVED: &AsciiSet =
+pub(crate) const RESERVED: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// Adds the functions to `kvdb`.
@@ -82,7 +82,7 @@ fn text(
 }
 
 /// Fails for a text from `kvdb.secret_reference`: the result would silently be that of the placeholder.
-pub(super) fn reject_references(
+pub(crate) fn reject_references(
     host: &Host,
     lua: &Lua,
     function: &str,

@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use mlua::{Function, Lua, Table, Value};
 
-use super::cached;
 use crate::script::arguments::{lua_string, string_or_none};
 use crate::script::call::HttpRequest;
 use crate::script::host::Host;
@@ -57,7 +56,7 @@ fn look_up(host: &Host, lua: &Lua, (table, name): (Table, Value)) -> mlua::Resul
     let Some(name) = string_or_none(&name).map(|name| name.to_ascii_lowercase()) else {
         return Ok(Value::Nil);
     };
-    cached::check_listed(host, lua, "header", &name)?;
+    host.check_listed(lua, "header", &name)?;
     if host.lazy_headers.borrow().as_ref() != Some(&table) {
         return table.raw_get(name);
     }
@@ -109,7 +108,7 @@ pub(super) fn set_all(stack: &mut Stack<'_>, table: Slot, request: &HttpRequest)
 }
 
 /// Fills a table if it is the empty one. A host function must call this before it enumerates a script's table.
-pub(super) fn fill(host: &Host, lua: &Lua, table: &Table) -> mlua::Result<()> {
+pub(crate) fn fill(host: &Host, lua: &Lua, table: &Table) -> mlua::Result<()> {
     if host.lazy_headers.borrow().as_ref() != Some(table) {
         return Ok(());
     }

@@ -12,18 +12,14 @@
 //! without the memory limit of the machine noticing it.
 
 use std::fmt;
-
 use std::rc::Rc;
 
+use kvdb_rows::text::without_bom;
 use mlua::{Lua, Table, Value};
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 
 use super::json_encoder::BEFORE_PATH;
-pub(super) use super::json_encoder::{PAGE_MARK, to_text};
-use kvdb_core::kv::limits::JSON_DEPTH_MAX as DEPTH_MAX;
-use kvdb_core::kv::number::EXACT_MAX;
-use kvdb_core::text::without_bom;
-
+pub(crate) use super::json_encoder::{PAGE_MARK, to_text};
 use super::json_origins::{self, NumberTexts};
 use super::json_proxy;
 use crate::script::arguments::{lua_string, value_or_message, wrong_type};
@@ -34,6 +30,8 @@ use crate::script::luau::raw::{Results, Slot, Stack, results};
 use crate::script::luau::shapes::{self, FIELDS_MAX, NAME_END, NAMES_BYTES_MAX};
 use crate::script::luau::stack::raise;
 use crate::script::numbers::integer;
+use crate::values::limits::JSON_DEPTH_MAX as DEPTH_MAX;
+use crate::values::number::EXACT_MAX;
 
 /// Builds `kvdb.json`.
 pub(super) fn table(lua: &Lua, host: &Rc<Host>, array_mt: Table) -> mlua::Result<Table> {
@@ -88,7 +86,7 @@ fn decode(host: &Host, lua: &Lua, array_mt: &Table, text: &Value) -> mlua::Resul
 }
 
 /// Decodes a text.
-pub(super) fn from_text(
+pub(crate) fn from_text(
     host: &Host,
     lua: &Lua,
     array_mt: &Table,

@@ -2,8 +2,6 @@
 
 use std::io::Write;
 
-use kvdb_core::kv::limits::JSON_DEPTH_MAX as DEPTH_MAX;
-use kvdb_core::kv::number::{EXACT_MAX, float_text};
 use mlua::{Lua, Table, Value};
 
 use super::{headers, json_proxy};
@@ -13,20 +11,22 @@ use crate::script::luau::raw::{Cursor, Peeked, Slot, Stack, briefly};
 use crate::script::luau::stack::raise;
 use crate::script::numbers::{ROUNDED, may_be_rounded, whole};
 use crate::script::value::type_name;
+use crate::values::limits::JSON_DEPTH_MAX as DEPTH_MAX;
+use crate::values::number::{EXACT_MAX, float_text};
 
 /// Maximum size of a text to encode to, in bytes.
 const TEXT_BYTES_MAX: usize = 8 << 20;
 /// The capacity with which a text begins. Most records fit.
 const TEXT_BYTES: usize = 2048;
 /// A field in the metatable of an index's page. It makes an empty page encode as an array.
-pub(super) const PAGE_MARK: &str = "__page";
+pub(crate) const PAGE_MARK: &str = "__page";
 /// Separates the cause of an error from its path.
 pub(super) const BEFORE_PATH: &str = ", at ";
 /// Maximum size of the path in an error, in bytes.
 const PATH_BYTES_MAX: usize = 200;
 
 /// Encodes a value. The message of a failure has the path to its cause.
-pub(super) fn to_text(
+pub(crate) fn to_text(
     host: &Host,
     lua: &Lua,
     array_mt: &Table,

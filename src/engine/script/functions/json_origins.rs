@@ -3,11 +3,11 @@
 //! - A number that no float holds exactly reaches the script as the nearest float. A [proxy](super::json_proxy) keeps its text.
 //! - An empty object of a request looks like the `{}` with which a script asks an index for all records.
 
-use kvdb_core::kv::number::float_text;
 use mlua::{Lua, Table, Value};
 
 use crate::script::host::Host;
 use crate::script::numbers::may_be_rounded;
+use crate::values::number::float_text;
 
 /// A decimal with at most this many digits can be the text of a float.
 const FLOAT_DIGITS: usize = 17;
@@ -40,7 +40,7 @@ pub(super) fn note_empty(host: &Host, lua: &Lua, object: &Value) -> mlua::Result
 }
 
 /// Returns true for a table that has been noted.
-pub(super) fn is_decoded(host: &Host, table: &Table) -> mlua::Result<bool> {
+pub(crate) fn is_decoded(host: &Host, table: &Table) -> mlua::Result<bool> {
     host.json_origins.borrow().as_ref().map_or(Ok(false), |origins| origins.raw_get(table))
 }
 

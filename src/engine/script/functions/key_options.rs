@@ -1,15 +1,16 @@
 //! The options of the functions for keys: conditions, expiry and the media type.
 
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::record::is_media_type;
-use kvdb_core::kv::{Condition, Lifetime};
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::kv::record::is_media_type;
 use mlua::{Lua, Table, Value};
 
+use crate::operations::operation::Condition;
 use crate::script::arguments::{self, Options};
 use crate::script::host::Host;
 use crate::script::luau::stack::raise;
 use crate::script::outline::reject_ignored;
 use crate::script::value;
+use crate::transaction::Lifetime;
 
 #[derive(Default)]
 pub(super) struct KeyOptions {

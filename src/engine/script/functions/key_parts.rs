@@ -2,8 +2,7 @@
 
 use std::rc::Rc;
 
-use kvdb_core::kv::key_parts::{is_integer, push_digits, push_text};
-use kvdb_core::kv::limits::KEY_BYTES_MAX;
+use kvdb_rows::kv::limits::KEY_BYTES_MAX;
 use mlua::{Lua, LuaString, MultiValue, Table, Value};
 
 use crate::script::arguments::{lua_string, wrong_type};
@@ -12,6 +11,7 @@ use crate::script::luau::binding::pure_function;
 use crate::script::luau::raw::{Argument, Arguments, Results, results};
 use crate::script::luau::stack::raise;
 use crate::script::{numbers, value};
+use crate::values::key_parts::{is_integer, push_digits, push_text};
 
 /// Adds `kvdb.key` and `kvdb.key_parts`.
 pub(super) fn register(

@@ -2,12 +2,12 @@
 
 use std::rc::Rc;
 
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::migration;
-use kvdb_core::kv::{Key, Lifetime, Number, Permission, Record};
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::kv::{Key, Record};
 use mlua::{FromLuaMulti, Function, IntoLuaMulti, Lua, Table, Value};
 
 use super::key_options::KeyOptions;
+use crate::policy::permission::Permission;
 use crate::script::arguments::{self, Options, lua_string, wrong_type};
 use crate::script::host::Host;
 use crate::script::luau::binding::function;
@@ -15,6 +15,8 @@ use crate::script::luau::budget::OrMessage;
 use crate::script::luau::raw::{Argument, Results, Stack, results};
 use crate::script::session::Session;
 use crate::script::{CallKind, numbers, value};
+use crate::transaction::Lifetime;
+use crate::values::number::Number;
 
 /// Makes the metatable of the `info` tables that `kvdb.get` returns as its second result.
 ///
@@ -183,7 +185,7 @@ pub(super) fn put(
         lifetime = old.expires_at.map_or(Lifetime::Unlimited, Lifetime::Until);
     }
     if matches!(kind, CallKind::Migration) && lifetime == Lifetime::Default {
-        migration::check_expiry_kept(txn, key)?;
+        txn.check_expiry_kept(key)?;
     }
     txn.set_borrowed(key, value, options.content_type.as_deref(), lifetime)
 }

@@ -3,13 +3,13 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use kvdb_core::error::Result;
-use kvdb_core::kv::limits::LIST_LIMIT_DEFAULT;
-use kvdb_core::kv::{ListRange, Permission, Record};
+use kvdb_rows::error::Result;
+use kvdb_rows::kv::Record;
 use mlua::{Lua, MultiValue, Table, Value};
 
 use super::continuation::Continuation;
 use super::json::{self, PAGE_MARK};
+use crate::policy::permission::Permission;
 use crate::script::arguments::{self, Options, value_or_message};
 use crate::script::host::Host;
 use crate::script::luau::binding::function;
@@ -19,6 +19,8 @@ use crate::script::outline::is_open_prefix;
 use crate::script::session::Session;
 use crate::script::tools::prefixes::OPEN_PREFIX;
 use crate::script::value;
+use crate::transaction::ListRange;
+use crate::values::limits::LIST_LIMIT_DEFAULT;
 
 /// Number of keys in the first batch. The size of the values decides about the following ones.
 const BATCH_KEYS: usize = 32;
@@ -228,7 +230,7 @@ fn collect(
 }
 
 /// Returns true if a key continues the last part of a prefix, as `cart:anna` does for `cart:ann`.
-pub(super) fn has_longer_name<'k>(
+pub(crate) fn has_longer_name<'k>(
     prefix: &[u8],
     mut keys: impl Iterator<Item = &'k Bytes>,
 ) -> bool {

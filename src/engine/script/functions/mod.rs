@@ -9,48 +9,39 @@
 //!   it, and otherwise raises it.
 //! - A limit, or damaged data, ends the call.
 
-mod app;
-mod cached;
-mod changes;
-mod checks;
-mod continuation;
-mod coordination;
-mod encoding;
-mod headers;
-mod index;
+pub(crate) mod checks;
+pub(crate) mod continuation;
+mod cookies;
+pub(crate) mod encoding;
+pub(crate) mod headers;
 mod input;
-mod jobs;
-mod json;
+pub(crate) mod json;
 mod json_encoder;
-mod json_origins;
+pub(crate) mod json_origins;
 mod json_proxy;
 mod key_options;
 mod key_parts;
 mod keys;
 mod library;
-mod list;
-mod live;
+pub(crate) mod list;
 mod log;
 mod numbers;
 mod packing;
 mod records;
 mod request;
 mod require;
-mod response;
+pub(crate) mod response;
 mod tokens;
 mod zones;
 
 use std::rc::Rc;
 
+use kvdb_rows::error::Error;
 use mlua::{Lua, Table, Value};
 
 pub(super) use self::checks::globals_metatable;
-pub(super) use self::coordination::{BUILTIN_MODULES, builtin_modules};
-pub(super) use self::index::INDEX_METATABLE;
 pub(super) use self::library::replace_library;
 pub(super) use self::require::{relative_name, require};
-use kvdb_core::error::Error;
-
 use super::arguments::string_or_none;
 use super::host::Host;
 use super::luau::binding::{freeze, function};
@@ -79,14 +70,7 @@ pub(super) fn kvdb(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     list::register(lua, host, (&kvdb, &json), &array_mt)?;
     json.set_readonly(true);
     key_parts::register(lua, host, &kvdb, &info_mt)?;
-    app::serve::register(lua, host, &kvdb, &array_mt)?;
-    kvdb.raw_set("live", function(lua, host, live::live)?)?;
-    kvdb.raw_set("cookie", function(lua, host, app::cookies::set)?)?;
-    app::password::register(lua, host, &kvdb)?;
-    index::register(lua, host, &kvdb, &array_mt)?;
-    jobs::register(lua, host, &kvdb, &array_mt)?;
-    app::signatures::register(lua, host, &kvdb, &array_mt)?;
-    app::form::register(lua, host, &kvdb, &array_mt)?;
+    kvdb.raw_set("cookie", function(lua, host, cookies::set)?)?;
 
     let req_mt = request::metatable(lua, host, &json, headers_mt.clone())?;
     let var_mt = request::vars_metatable(lua, host)?;
@@ -95,7 +79,7 @@ pub(super) fn kvdb(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     response::register(lua, host, &kvdb, &info_mt)?;
     log::register(lua, host, &kvdb, &info_mt)?;
     input::register(lua, host, &kvdb, &array_mt)?;
-    changes::register(lua, host, &kvdb)?;
+    host.register_features(lua, &kvdb, &array_mt)?;
     checks::install(lua, host, &kvdb, info_mt)?;
     let read = function(lua, host, move |host, lua, (fields, name): (Table, Argument)| {
         field(host, lua, fields, &name, [&req_mt, &headers_mt, &var_mt, &array_mt])
@@ -145,7 +129,7 @@ fn field(
             request::push_request(host, stack, session, [req_mt, headers_mt])
         }),
         (b"job", _, Some(job)) => {
-            let context = jobs::context(host, lua, array_mt, job)?;
+            let context = host.job_table(lua, array_mt, job)?;
             keep(0, &|stack| stack.push_reference(&context))
         }
         _ => return just(Value::Nil),

@@ -1,12 +1,12 @@
 //! Integers beyond 2^53 for `string.format`, `string.pack` and `string.unpack`, which Luau converts through a float.
 
-use kvdb_core::kv::number::EXACT_MAX;
 use mlua::{Lua, LuaString, Value};
 
 use crate::script::arguments::{lua_string, string_or_none};
 use crate::script::host::Host;
 use crate::script::luau::stack::raise;
 use crate::script::numbers;
+use crate::values::number::EXACT_MAX;
 
 /// Returns the bytes of a large integer, least significant first. For any other value it returns nil, and Luau packs that.
 pub(super) fn pack_integer(

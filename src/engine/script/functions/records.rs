@@ -2,11 +2,11 @@
 
 use std::rc::Rc;
 
-use kvdb_core::kv::Permission;
 use mlua::{Function, IntoLuaMulti, Lua, Table, Value};
 
 use super::key_options::KeyOptions;
 use super::{json, keys};
+use crate::policy::permission::Permission;
 use crate::script::arguments::{Options, wrong_type};
 use crate::script::host::Host;
 use crate::script::luau::binding::{function, pure_function};

@@ -2,12 +2,12 @@
 
 use std::rc::Rc;
 
-use kvdb_core::mutant::{self, Mutant};
+use kvdb_rows::mutant;
+use kvdb_rows::mutant::Mutant;
 use mlua::{Function, Lua, Table, Value};
 use smol_str::SmolStr;
 
-use super::app::cookies;
-use super::{cached, headers};
+use super::{cookies, headers};
 use crate::script::arguments::{lua_string, string_or_none};
 use crate::script::call::REMOTE_ADDR;
 use crate::script::host::Host;
@@ -48,7 +48,7 @@ pub(super) fn vars_metatable(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> 
         if name.as_string().is_none_or(|name| name != REMOTE_ADDR) {
             return Ok(Value::Nil);
         }
-        cached::check_address(host, lua)?;
+        host.check_address(lua)?;
         let mut session = host.session()?;
         session.observed.inputs.is_personal = true;
         session.vars.get(REMOTE_ADDR).map_or(Ok(Value::Nil), |address| lua_string(lua, address))
@@ -72,7 +72,7 @@ pub(super) fn metatable(
     let decode: Function = json.raw_get("decode")?;
     let missing_cookie = function(lua, host, |host, lua, (_, name): (Value, Value)| {
         let Some(name) = string_or_none(&name) else { return Ok(()) };
-        cached::check_listed(host, lua, "cookie", &name)
+        host.check_listed(lua, "cookie", &name)
     })?;
     let cookies_mt = reading_by(lua, missing_cookie)?;
     let read = function(lua, host, move |host, lua, (request, name): (Table, Value)| {

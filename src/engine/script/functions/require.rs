@@ -6,20 +6,19 @@
 //! (`readonly`, `run_as`) count only if it is called itself.
 //!
 //! A module costs steps by the length of its source, even if it is in the cache. So the steps of a call do
-//! not depend on the machine that runs it, nor on whether that has [kept](crate::script::keeper) the module.
+//! not depend on the machine that runs it, nor on whether that has [kept](crate::script::kept_modules) the module.
 
 use std::rc::Rc;
 use std::sync::Arc;
 
-use kvdb_core::error::{Error, Missing};
-use kvdb_core::kv::{Script, ScriptName};
+use kvdb_rows::error::{Error, Missing};
+use kvdb_rows::kv::{Script, ScriptName};
 use mlua::{Function, Lua, Table, Value};
 
-use super::coordination::BUILTIN_MODULES;
 use crate::script::arguments::{lua_string, string_or_none};
 use crate::script::hints;
 use crate::script::host::Host;
-use crate::script::keeper::load::Wanted;
+use crate::script::kept_modules::load::Wanted;
 use crate::script::luau::allowed::is_library;
 use crate::script::luau::binding::pure_function;
 use crate::script::luau::compile;
@@ -96,8 +95,8 @@ fn script_module(host: &Host, lua: &Lua, globals: &Globals, given: Value) -> mlu
 /// Returns the call's own copy of a built-in module.
 fn builtin_module(host: &Host, lua: &Lua, modules: &[Table], name: &[u8]) -> mlua::Result<Value> {
     let missing =
-        || raise(lua, &format!("the built-in modules are {}", BUILTIN_MODULES.join(", ")));
-    let (name, original) = BUILTIN_MODULES
+        || raise(lua, &format!("the built-in modules are {}", Host::BUILTIN_MODULES.join(", ")));
+    let (name, original) = Host::BUILTIN_MODULES
         .into_iter()
         .zip(modules)
         .find(|(builtin, _)| builtin.as_bytes() == name)

@@ -4,17 +4,16 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use kvdb_core::error::Error;
-use kvdb_core::kv::headers::{Sender, is_value};
+use kvdb_rows::error::Error;
 use mlua::{Lua, MultiValue, Table, Value};
 
 use crate::script::arguments::{self, lua_string, string_or_none, wrong_type};
 use crate::script::host::Host;
 use crate::script::luau::binding::{function, proxy};
 use crate::script::luau::stack::raise;
-
 use crate::script::session::Session;
 use crate::script::value;
+use crate::values::headers::{Sender, is_value};
 
 /// Maximum number of headers of an answer.
 const HEADERS_MAX: usize = 64;
@@ -80,7 +79,7 @@ fn print<'a>(
     host.budget.charge_bytes(body.len() - before)
 }
 
-pub(super) fn output_error(max: usize) -> Error {
+pub(crate) fn output_error(max: usize) -> Error {
     Error::TooLarge { limit: "output of a script", max: max as u64 }
 }
 
@@ -161,7 +160,7 @@ pub(super) fn write_status(host: &Host, lua: &Lua, value: &Value) -> mlua::Resul
     set_status(host, lua, status(lua, value)?)
 }
 
-pub(super) fn status(lua: &Lua, value: &Value) -> mlua::Result<u16> {
+pub(crate) fn status(lua: &Lua, value: &Value) -> mlua::Result<u16> {
     let code = arguments::whole(value).and_then(|code| u16::try_from(code).ok());
     code.filter(|code| (200..600).contains(code))
         .ok_or_else(|| raise(lua, "a status is a whole number from 200 to 599"))

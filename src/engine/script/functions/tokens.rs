@@ -7,13 +7,16 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use kvdb_core::encoding;
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::limits::{KEY_BYTES_MAX, TOKEN_PERMISSIONS_MAX, TOKEN_TTL_DEFAULT};
-use kvdb_core::kv::{Execute, Permission, Role, TokenRequest, parse_permissions, token};
+use kvdb_rows::encoding;
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::kv::limits::KEY_BYTES_MAX;
 use mlua::{Lua, MultiValue, Table, Value};
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::access::token;
+use crate::access::token::TokenRequest;
+use crate::policy::permission::{Execute, Permission, parse_permissions};
+use crate::policy::role::Role;
 use crate::script::arguments::{
     self, Options, lua_string, string_or_none, value_or_message, wrong_type,
 };
@@ -24,6 +27,7 @@ use crate::script::outline::is_open_prefix;
 use crate::script::random::Purpose;
 use crate::script::session::Session;
 use crate::script::value;
+use crate::values::limits::{TOKEN_PERMISSIONS_MAX, TOKEN_TTL_DEFAULT};
 
 /// Steps for a new token, which takes some hashes and rows.
 const MINT_STEPS: usize = 16;

@@ -1,11 +1,11 @@
 //! Time zones for `os.date` and `os.time`.
 
-use kvdb_core::kv::zones;
 use mlua::Lua;
 
 use crate::script::host::Host;
 use crate::script::luau::stack::raise;
 use crate::script::outline::reject_ignored;
+use crate::values::zones;
 
 /// The steps that finding a zone counts for.
 const ZONE_STEPS: usize = 8;

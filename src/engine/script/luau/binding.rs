@@ -8,7 +8,7 @@ use crate::script::host::Host;
 
 /// Makes a host function: a Rust function that scripts can call. It fails once the call has ended, and ends
 /// the call if it runs out of memory.
-pub(in crate::script) fn function<A, R>(
+pub(crate) fn function<A, R>(
     lua: &Lua,
     host: &Rc<Host>,
     body: impl Fn(&Host, &Lua, A) -> mlua::Result<R> + 'static,
@@ -24,8 +24,8 @@ where
 }
 
 /// The same for a function whose results depend only on its arguments, and that has no effect unless it warns. A module that
-/// calls only such functions while it is loaded can be [kept](crate::script::keeper).
-pub(in crate::script) fn pure_function<A, R>(
+/// calls only such functions while it is loaded can be [kept](crate::script::kept_modules).
+pub(crate) fn pure_function<A, R>(
     lua: &Lua,
     host: &Rc<Host>,
     body: impl Fn(&Host, &Lua, A) -> mlua::Result<R> + 'static,

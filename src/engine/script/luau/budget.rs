@@ -14,7 +14,7 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use kvdb_core::error::{Error, Result};
+use kvdb_rows::error::{Error, Result};
 use mlua::{Lua, VmState};
 
 use super::sampler::Sampler;
@@ -42,7 +42,7 @@ const HANDLER_FAILED: &str = "error in error handling";
 pub(in crate::script) type OrMessage<T> = std::result::Result<T, String>;
 
 /// The meter of the running call.
-pub(in crate::script) struct Budget {
+pub(crate) struct Budget {
     limits: Limits,
     /// Steps that are left.
     fuel: Cell<u64>,
@@ -90,7 +90,7 @@ impl Budget {
         }
     }
 
-    pub(in crate::script) fn limits(&self) -> &Limits {
+    pub(crate) fn limits(&self) -> &Limits {
         &self.limits
     }
 
@@ -224,13 +224,13 @@ impl Budget {
 
     /// Counts steps for work of a host function.
     #[inline]
-    pub(in crate::script) fn charge(&self, steps: usize) -> mlua::Result<()> {
+    pub(crate) fn charge(&self, steps: usize) -> mlua::Result<()> {
         self.spend(steps as u64, i64::try_from(steps).unwrap_or(i64::MAX))
     }
 
     /// Counts steps for bytes that a host function handles.
     #[inline]
-    pub(in crate::script) fn charge_bytes(&self, bytes: usize) -> mlua::Result<()> {
+    pub(crate) fn charge_bytes(&self, bytes: usize) -> mlua::Result<()> {
         self.charge(1 + bytes / BYTES_PER_STEP)
     }
 
@@ -282,7 +282,7 @@ impl Budget {
     }
 
     /// Ends the call with an error that the script cannot catch. Only the first such error counts.
-    pub(in crate::script) fn fail(&self, error: Error) -> mlua::Error {
+    pub(crate) fn fail(&self, error: Error) -> mlua::Error {
         if !self.stopped.replace(true) {
             self.place.take();
         }
@@ -295,7 +295,7 @@ impl Budget {
     }
 
     /// Ends the call without an error, for `kvdb.exit` and similar functions.
-    pub(in crate::script) fn stop(&self) -> mlua::Error {
+    pub(crate) fn stop(&self) -> mlua::Error {
         self.stopped.set(true);
         stopped_error()
     }
@@ -344,7 +344,7 @@ impl Budget {
 
     /// Turns an error of the database into a message for the script if the script can do something about it.
     /// Any other error ends the call.
-    pub(in crate::script) fn or_message<T>(&self, result: Result<T>) -> mlua::Result<OrMessage<T>> {
+    pub(crate) fn or_message<T>(&self, result: Result<T>) -> mlua::Result<OrMessage<T>> {
         match result {
             Ok(value) => Ok(Ok(value)),
             Err(

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kvdb_core::kv::ScriptName;
+use kvdb_rows::kv::ScriptName;
 
 use super::globals::Loaded;
 

@@ -64,7 +64,7 @@ pub(in crate::script) fn calls(tokens: &[Located<'_>]) -> Vec<Call> {
 /// Returns the names that a source may only be testing for, as portable libraries do with the globals of other runtimes. A name
 /// is not among them if it is always called, indexed, or passed on as a value.
 pub(in crate::script) fn probed_names<'s>(tokens: &[Located<'s>]) -> BTreeSet<&'s str> {
-    use Token::{Sign, Word};
+    use super::lexer::Token::{Sign, Word};
     let locals: BTreeSet<_> = tokens
         .windows(3)
         .filter_map(|value| match value {
@@ -106,7 +106,7 @@ pub(in crate::script) fn probed_names<'s>(tokens: &[Located<'s>]) -> BTreeSet<&'
 
 /// Returns the names that a source tests for nil, as in `if DEBUG then` and `LIMIT or 10`.
 pub(in crate::script) fn tested_names<'s>(tokens: &[Located<'s>]) -> BTreeSet<&'s str> {
-    use Token::{Sign, Word};
+    use super::lexer::Token::{Sign, Word};
     let tested = |at| {
         let (before, [(_, Word(name)), after @ ..]) = tokens.split_at(at) else { return None };
         let is_test = match (before, after) {

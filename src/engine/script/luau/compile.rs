@@ -10,10 +10,10 @@
 
 use std::sync::Arc;
 
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::limits::SCRIPT_SOURCE_BYTES_MAX;
-use kvdb_core::kv::{Script, ScriptName, Secrets};
-use kvdb_core::text::BYTE_ORDER_MARK;
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::kv::limits::SCRIPT_SOURCE_BYTES_MAX;
+use kvdb_rows::kv::{Script, ScriptName};
+use kvdb_rows::text::BYTE_ORDER_MARK;
 use mlua::chunk::{ChunkMode, Compiler};
 use mlua::{Function, Lua};
 
@@ -24,6 +24,7 @@ use super::globals::Loaded;
 use super::lexer::{self, Token};
 use crate::script::host::Host;
 use crate::script::{hints, messages};
+use crate::secrets::mask::Secrets;
 
 /// Maximum size of the bytecode of one script, in bytes. Ordinary programs take a small multiple of their
 /// source.

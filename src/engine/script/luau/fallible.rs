@@ -23,11 +23,7 @@ pub(in crate::script) fn globals(lua: &Lua) -> mlua::Result<Table> {
 }
 
 /// Returns true if a table has this metatable.
-pub(in crate::script) fn has_metatable(
-    lua: &Lua,
-    table: &Table,
-    metatable: &Table,
-) -> mlua::Result<bool> {
+pub(crate) fn has_metatable(lua: &Lua, table: &Table, metatable: &Table) -> mlua::Result<bool> {
     // Leaves a free slot for the next line.
     drop(without_memory_limit(lua, 0, || lua.create_string(""))?);
     Ok(table.metatable().as_ref() == Some(metatable))
@@ -42,7 +38,7 @@ const SMALL_BYTES: usize = 4 << 10;
 /// With a limit, mlua makes each string and each table in a protected call, which takes several times as long
 /// as making it. The limit can be exceeded by [`SMALL_BYTES`], or by the tables of that much JSON, and only
 /// once: the next allocation meets it.
-pub(in crate::script) fn without_memory_limit<T>(
+pub(crate) fn without_memory_limit<T>(
     lua: &Lua,
     bytes: usize,
     make: impl FnOnce() -> mlua::Result<T>,

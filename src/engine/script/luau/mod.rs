@@ -1,21 +1,21 @@
 //! The Luau machine: its compiler, its sandbox and its limits. Nothing here knows what a script is used for.
 
 pub(super) mod allowed;
-pub(super) mod binding;
+pub(crate) mod binding;
 pub(super) mod budget;
 pub(super) mod bytecode;
 pub(super) mod cache;
 pub(super) mod calls;
-pub(super) mod compile;
+pub mod compile;
 pub(super) mod compiled;
-pub(super) mod fallible;
+pub(crate) mod fallible;
 pub(super) mod flags;
 pub(super) mod globals;
 pub(super) mod layout;
 pub(super) mod lexer;
-pub(super) mod raw;
+pub(crate) mod raw;
 pub(super) mod results;
 mod sampler;
 pub(super) mod sandbox;
 pub(super) mod shapes;
-pub(super) mod stack;
+pub(crate) mod stack;

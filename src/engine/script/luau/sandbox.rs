@@ -66,7 +66,7 @@ impl Sandbox {
         metatable.raw_set("__metatable", false)?;
         metatable.set_readonly(true);
         let names = [lua.create_string("kvdb")?, lua.create_string("_G")?];
-        let builtin = functions::builtin_modules(&lua, host)?;
+        let builtin = host.builtin_modules(&lua)?;
         let globals = Globals { kvdb, shared: all.clone(), metatable, names, builtin };
         let frozen = globals.register_frozen(&lua)?;
         all.raw_set("require", functions::require(&lua, host, &globals)?)?;
@@ -87,7 +87,7 @@ impl Sandbox {
             layout.precede_interrupt(&lua, move |used| meter.budget.try_tick(used));
             // An extension may have state that its functions change without a host function.
             if extension.is_none() {
-                let of_indexes = lua.named_registry_value(functions::INDEX_METATABLE)?;
+                let of_indexes = lua.named_registry_value(Host::INDEX_METATABLE)?;
                 let roots =
                     [all, frozen, of_indexes].into_iter().chain(globals.builtin.iter().cloned());
                 host.kept_modules.share(&lua, layout, roots.map(Value::Table).collect())?;

@@ -20,7 +20,7 @@ thread_local! {
 }
 
 /// Makes a Lua error with the line of the script that called the host function.
-pub(in crate::script) fn raise(lua: &Lua, message: &str) -> mlua::Error {
+pub(crate) fn raise(lua: &Lua, message: &str) -> mlua::Error {
     let position = position(lua, 1).map(|(source, line)| format!("{source}:{line}: "));
     mlua::Error::RuntimeError(format!("{}{message}", position.unwrap_or_default()))
 }
@@ -54,7 +54,7 @@ pub(in crate::script) fn with_caller<T>(lua: &Lua, read: impl Fn(&str) -> T) -> 
 }
 
 /// A hash of the lines that have led to the running host function.
-pub(in crate::script) fn call_site(lua: &Lua) -> u64 {
+pub(crate) fn call_site(lua: &Lua) -> u64 {
     let mut hash = DefaultHasher::new();
     let mut add = |level| {
         lua.inspect_stack(level, |frame| {

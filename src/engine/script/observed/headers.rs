@@ -5,10 +5,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use kvdb_core::kv::Script;
-use kvdb_core::kv::idempotency::{HeaderUse, Signer};
+use kvdb_rows::kv::Script;
 use memchr::memmem;
 use sha2::{Digest, Sha256};
+
+use crate::operations::idempotency::{HeaderUse, Signer};
 
 /// Maximum length of a name in a record. With a longer one, every header counts.
 const NAME_BYTES_MAX: usize = 128;

@@ -4,10 +4,10 @@ pub(super) mod headers;
 
 use std::sync::Arc;
 
-use kvdb_core::kv::Script;
-use kvdb_core::kv::idempotency::{CallerUse, HeaderUse};
+use kvdb_rows::kv::Script;
 
 use self::headers::HeaderReads;
+use crate::operations::idempotency::{CallerUse, HeaderUse};
 
 /// The reads of its request that a call must record. Recording makes them slower.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -66,7 +66,7 @@ impl Observed {
         self.observe != Observe::Nothing
     }
 
-    pub(super) fn is_cached(&self) -> bool {
+    pub(crate) fn is_cached(&self) -> bool {
         self.observe == Observe::ForCache
     }
 

@@ -5,12 +5,15 @@
 
 use std::collections::BTreeMap;
 
-use kvdb_core::kv::jobs::{Endpoint, Request, Response, Send};
-use kvdb_core::kv::limits::JSON_DEPTH_MAX;
-use kvdb_core::kv::{Secrets, TraceContext};
 use serde_json::value::RawValue;
 
+use crate::outbound::endpoint::OutboundEndpoint;
+use crate::outbound::exchange::{Response, Send};
+use crate::outbound::request::Request;
 use crate::script::random::{History, Origin, Suffixes, find_suffixes};
+use crate::secrets::mask::Secrets;
+use crate::values::limits::JSON_DEPTH_MAX;
+use crate::values::trace_context::TraceContext;
 
 /// A request that a run has asked for.
 #[derive(Clone, PartialEq)]
@@ -18,23 +21,23 @@ pub struct Fetch {
     /// The request, with the values of its secrets.
     pub send: Send,
     /// Its endpoint, likewise.
-    pub endpoint: Endpoint,
+    pub endpoint: OutboundEndpoint,
     /// The secrets that an error must not quote.
     pub masked: Secrets,
     /// The request whose script sends it.
     pub cause: Option<TraceContext>,
     /// True if the script has chosen the idempotency key.
-    pub(in crate::script) has_own_key: bool,
+    pub(crate) has_own_key: bool,
     /// The time and the revision that the run saw.
-    pub(in crate::script) now: u64,
-    pub(in crate::script) revision: u64,
+    pub(crate) now: u64,
+    pub(crate) revision: u64,
     /// The place in the script that makes it.
-    pub(in crate::script) site: u64,
+    pub(crate) site: u64,
     /// The call's random values that it contains.
-    pub(in crate::script) values: Suffixes,
-    pub(in crate::script) origins: Vec<Origin>,
+    pub(crate) values: Suffixes,
+    pub(crate) origins: Vec<Origin>,
     /// The state of the random values, which the next run continues.
-    pub(in crate::script) history: History,
+    pub(crate) history: History,
 }
 
 impl std::fmt::Debug for Fetch {
@@ -47,10 +50,10 @@ impl std::fmt::Debug for Fetch {
 pub type Fetched = std::sync::Arc<(Fetch, Response)>;
 
 /// Maximum requests of a call, over all its runs.
-pub(in crate::script) const FETCHES_MAX: usize = 8;
+pub(crate) const FETCHES_MAX: usize = 8;
 
 /// Finds those of the random values that occur in a request or its idempotency key.
-pub(in crate::script) fn values_in(send: &Send, drawn: &Suffixes) -> Suffixes {
+pub(crate) fn values_in(send: &Send, drawn: &Suffixes) -> Suffixes {
     let Request { method: _, path, headers, body } = &send.request;
     let texts = headers.values().chain([path, &send.key]).map(String::as_bytes);
     find_suffixes(texts.chain([&body[..]]), drawn)
@@ -93,7 +96,7 @@ impl Fetch {
 }
 
 /// The responses that earlier runs of a call have asked for.
-pub(in crate::script) struct Replay {
+pub(crate) struct Replay {
     /// Each with true once this run has taken it.
     results: Vec<(Fetched, bool)>,
     /// The number of requests that this run has repeated.
@@ -109,7 +112,7 @@ impl Replay {
     }
 
     /// The number of requests that the call has sent.
-    pub(in crate::script) fn sent(&self) -> usize {
+    pub(crate) fn sent(&self) -> usize {
         self.results.len()
     }
 
@@ -119,7 +122,7 @@ impl Replay {
     }
 
     /// The revision of that run, likewise for the IDs of tokens.
-    pub(in crate::script) fn revision(&self) -> Option<u64> {
+    pub(crate) fn revision(&self) -> Option<u64> {
         self.results.first().map(|(result, _)| result.0.revision)
     }
 
@@ -131,7 +134,7 @@ impl Replay {
 
     /// The random values that a run must withdraw: it has drawn them, but has not repeated the requests that contained them. A run that
     /// ends at a `next` request may still repeat those from other places.
-    pub(in crate::script) fn misplaced(&self, drawn: &Suffixes, next: Option<&Fetch>) -> Suffixes {
+    pub(crate) fn misplaced(&self, drawn: &Suffixes, next: Option<&Fetch>) -> Suffixes {
         let skipped = self
             .requests(false)
             .filter(|earlier| next.is_none_or(|next| next.site == earlier.site));
@@ -160,7 +163,7 @@ impl Replay {
 
     /// Returns true if a request replaces one that was sent with the same key of the script's. Its receiver would replay the
     /// response to the first. The call then fails, so all requests count as repeated: it must not run again with new random values.
-    pub(in crate::script) fn reuses_key(&mut self, next: &Fetch) -> bool {
+    pub(crate) fn reuses_key(&mut self, next: &Fetch) -> bool {
         let is_replaced = |earlier: &Fetch| {
             earlier.send.key == next.send.key
                 && earlier.send.endpoint == next.send.endpoint
@@ -172,11 +175,7 @@ impl Replay {
     }
 
     /// Takes the response to an equal request. A script that makes one request twice gets two responses.
-    pub(in crate::script) fn take(
-        &mut self,
-        send: &Send,
-        own_key: Option<&str>,
-    ) -> Option<Fetched> {
+    pub(crate) fn take(&mut self, send: &Send, own_key: Option<&str>) -> Option<Fetched> {
         let is_equal = |Fetch { send: other, has_own_key, .. }: &Fetch| {
             other.endpoint == send.endpoint
                 && is_same_request(&other.request, &send.request)

@@ -3,8 +3,8 @@
 //! A script never blocks. A function that lacks its result ends the run with a [`Suspension`], and the run's writes are
 //! discarded. The executor adds the result to the call's [`Resumed`], and runs the script again from its first line.
 
-pub(super) mod fetch;
-pub(super) mod password;
+pub mod fetch;
+pub mod password;
 pub(super) mod rerun;
 
 use self::fetch::{Fetch, Fetched, Replay};
@@ -42,7 +42,7 @@ impl Resumed {
 }
 
 /// The same results, as one run uses them.
-pub(super) struct Earlier {
-    pub(super) passwords: Vec<PasswordResult>,
-    pub(super) fetches: Replay,
+pub(crate) struct Earlier {
+    pub(crate) passwords: Vec<PasswordResult>,
+    pub(crate) fetches: Replay,
 }

@@ -2,7 +2,7 @@
 
 use argon2::{Algorithm, Argon2, Params, PasswordHash, PasswordHasher, PasswordVerifier, Version};
 use bytes::Bytes;
-use kvdb_core::error::{Error, Result};
+use kvdb_rows::error::{Error, Result};
 
 /// Maximum memory that a stored hash may name, in KiB. New hashes take 19 MiB and two passes.
 const MEMORY_KIB_MAX: u32 = 128 << 10;
@@ -84,16 +84,13 @@ impl PasswordInput {
     }
 
     /// Finds the result of an earlier run: the hash, or `None` for a wrong password.
-    pub(in crate::script) fn find<'r>(
-        &self,
-        results: &'r [PasswordResult],
-    ) -> Option<Option<&'r str>> {
+    pub(crate) fn find<'r>(&self, results: &'r [PasswordResult]) -> Option<Option<&'r str>> {
         results.iter().find(|result| result.input == *self).map(|result| result.hash.as_deref())
     }
 }
 
 /// Checks that a text is an Argon2 hash of a bounded cost.
-pub(in crate::script) fn check_hash(text: &[u8]) -> std::result::Result<String, String> {
+pub(crate) fn check_hash(text: &[u8]) -> std::result::Result<String, String> {
     let parse = || {
         let text = std::str::from_utf8(text).ok()?;
         let hash = PasswordHash::new(text).ok().filter(|hash| hash.hash.is_some())?;

@@ -1,12 +1,12 @@
 //! Repeats a run that has used a random value in the wrong place. `random.rs` explains how that happens.
 
-use kvdb_core::error::Error;
-use kvdb_core::kv::Transaction;
+use kvdb_rows::error::Error;
 
 use super::Suspension;
 use super::fetch::{FETCHES_MAX, Replay};
 use crate::script::call::{Handoff, Report, ScriptCall};
 use crate::script::random::{History, Origin, Random, Suffixes};
+use crate::transaction::Transaction;
 
 /// The runs between two requests. Each earlier request may need a withdrawal and a few trials.
 const RUNS_MAX: usize = 6 * FETCHES_MAX;

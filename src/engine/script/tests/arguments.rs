@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::script::{AppRequest, CallKind, TriggerContext};
+use crate::features::state::TriggerContext;
+use crate::script::{AppRequest, CallKind};
 
 /// A valid call of each function, with all its arguments. An optional one ends with `?`, and accepts nil.
 const CALLS: &str = "
@@ -105,8 +106,10 @@ fn calls() -> impl Iterator<Item = (&'static str, Vec<&'static str>)> {
 
 /// A strict bucket with an app, in which each of the calls works.
 fn complete_world() -> World {
-    use kvdb_core::kv::push::{Content, Push};
-    use kvdb_core::kv::{Credential, Operation, SecretName};
+    use crate::features::apps::push::{Content, Push};
+    use crate::operations::operation::Operation;
+    use crate::policy::Credential;
+    use crate::secrets::SecretName;
     let key = || Some("s".to_owned());
     let mut world = world().policy(PolicyPatch {
         secret_key: key(),

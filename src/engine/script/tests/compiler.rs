@@ -1,7 +1,7 @@
 //! Hostile sources: the compiler runs outside of the limits of a call.
 
-use kvdb_core::kv::limits::SCRIPT_SOURCE_BYTES_MAX;
-use kvdb_core::testing::process_cpu_time;
+use kvdb_rows::kv::limits::SCRIPT_SOURCE_BYTES_MAX;
+use kvdb_rows::testing::process_cpu_time;
 
 use super::*;
 use crate::script::luau::bytecode::longest_string;
@@ -24,7 +24,7 @@ fn the_deepest_syntax_trees_do_not_overflow_the_stack() {
         let chain = format!("{})", link.repeat(490));
         let chains = SCRIPT_SOURCE_BYTES_MAX / (chain.len() + 2);
         let source = format!("return {}a{}", "(".repeat(chains), chain.repeat(chains));
-        match crate::script::check(&ScriptName::parse("test").unwrap(), &source) {
+        match crate::script::luau::compile::check(&ScriptName::parse("test").unwrap(), &source) {
             Ok(()) => {}
             Err(error) => assert!(error.to_string().starts_with("script `test` line 1"), "{error}"),
         }

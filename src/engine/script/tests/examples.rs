@@ -114,6 +114,10 @@ fn every_example_compiles() {
     for path in paths.filter(|path| path.is_file()) {
         let name = path.file_stem().unwrap().to_string_lossy().into_owned();
         let source = std::fs::read_to_string(&path).unwrap();
-        crate::script::check(&kvdb_core::kv::ScriptName::parse(&name).unwrap(), &source).unwrap();
+        crate::script::luau::compile::check(
+            &kvdb_rows::kv::ScriptName::parse(&name).unwrap(),
+            &source,
+        )
+        .unwrap();
     }
 }

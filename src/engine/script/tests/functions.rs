@@ -1,8 +1,7 @@
 //! The functions of `kvdb`.
 
-use kvdb_core::kv::Permission;
-
 use super::*;
+use crate::policy::permission::Permission;
 
 const PLAIN: &str = "200\ncontent-type: text/plain\n> ";
 

@@ -3,7 +3,7 @@
 //! Each program must end in time, with an answer or an understandable error. If it fails, it must write
 //! nothing. The machine must still work afterwards, and a second run must give the same result.
 
-use kvdb_core::testing::{fuzz, process_cpu_time};
+use kvdb_rows::testing::{fuzz, process_cpu_time};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -446,7 +446,8 @@ fn no_bytes_are_a_program_that_harms() {
     let source = prop_oneof![4 => vec(words, 0..60).prop_map(|words| words.concat()), 1 => repeated, 1 => any::<String>()];
     fuzz(150, source, |source: String| {
         let begun = process_cpu_time();
-        let checked = crate::script::check(&ScriptName::parse("test").unwrap(), &source);
+        let checked =
+            crate::script::luau::compile::check(&ScriptName::parse("test").unwrap(), &source);
         let took = process_cpu_time() - begun;
         prop_assert!(took < MARGIN, "compiling took {took:?}");
         match checked {

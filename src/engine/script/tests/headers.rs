@@ -1,8 +1,7 @@
 //! Observing the reads of `kvdb.req.headers` changes nothing that a script can see.
 
-use kvdb_core::kv::idempotency::HeaderUse;
-
 use super::*;
+use crate::operations::idempotency::HeaderUse;
 
 /// Runs a source with and without observation, and returns the headers that a retry must repeat.
 fn observe(source: &str) -> HeaderUse {

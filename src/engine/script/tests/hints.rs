@@ -101,7 +101,8 @@ fn a_limit_says_where_it_was_reached() {
 fn tools_find_the_place_in_every_kind_of_error() {
     for source in ["\nerror('x')", "\nlocal = 1", "\nwhile true do end"] {
         let message = world().run(source).result.unwrap_err().to_string();
-        let place = crate::script::Location::of(&message).map(|place| (place.script, place.line));
+        let place = crate::script::tools::location::Location::of(&message)
+            .map(|place| (place.script, place.line));
         assert_eq!(place, Some(("test", 2)), "{message}");
     }
 }

@@ -118,7 +118,7 @@ fn a_decimal_is_encoded_with_the_shortest_text_of_its_float() {
     });
     let texts: Vec<_> = decimals
         .filter(|number| number.abs() < 9e15 && *number != 0.0)
-        .map(kvdb_core::kv::number::float_text)
+        .map(crate::values::number::float_text)
         .collect();
     for part in texts.chunks(1000) {
         let list = part.join(",");

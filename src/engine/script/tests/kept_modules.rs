@@ -1,7 +1,7 @@
 //! A VM that keeps modules must behave like a new one in every call.
 
 use super::*;
-use crate::script::keeper::{BROKEN_RULE, RECORDINGS};
+use crate::script::kept_modules::{BROKEN_RULE, RECORDINGS};
 
 /// A module with every kind of object that a call could change.
 /// It passes no number to `tostring`, whose steps differ if a garbage collection is due: Luau then skips its shortcut.

@@ -156,7 +156,7 @@ fn the_watchdog_is_called_every_few_steps() {
 /// A view that fails to read.
 struct Broken;
 
-impl kvdb_core::kv::Get for Broken {
+impl kvdb_rows::kv::Get for Broken {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
         if key == keyspace::meta_key(BUCKET) {
             return encoding::encode(&BucketMeta::default()).map(|bytes| Some(bytes.into()));
@@ -168,13 +168,13 @@ impl kvdb_core::kv::Get for Broken {
     }
 }
 
-impl kvdb_core::kv::View for Broken {
+impl kvdb_rows::kv::View for Broken {
     fn scan(
         &self,
         _: &[u8],
         _: &[u8],
         _: bool,
-    ) -> Box<dyn Iterator<Item = kvdb_core::kv::store::Pair> + '_> {
+    ) -> Box<dyn Iterator<Item = kvdb_rows::kv::store::Pair> + '_> {
         Box::new(std::iter::once(Err(Error::corrupt("record", "x"))))
     }
 }

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::script::tools::lint::COMPUTED;
-use crate::script::{AppRequest, DEFINITIONS, Linter, check};
+use crate::script::AppRequest;
+use crate::script::luau::compile::check;
+use crate::script::tools::lint::{COMPUTED, DEFINITIONS, Linter};
 
 /// The text and the message of each finding.
 fn findings(source: &str) -> Vec<(&str, String)> {
@@ -111,7 +112,7 @@ fn the_definitions_have_the_names_and_functions_of_the_live_api() {
         app: Some(AppRequest::default()),
         ..HttpRequest::default()
     };
-    let response = Some(kvdb_core::kv::jobs::Response::default());
+    let response = Some(crate::outbound::exchange::Response::default());
     world.kind = CallKind::Job(Arc::new(crate::script::JobContext {
         args: Some("1".to_owned()),
         response,

@@ -2,13 +2,14 @@
 
 use std::sync::LazyLock;
 
-use kvdb_core::testing::fuzz;
+use kvdb_rows::testing::fuzz;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::*;
-use crate::script::{AppRequest, PasswordInput};
+use crate::script::AppRequest;
+use crate::script::suspension::password::PasswordInput;
 
 /// Pieces of scripts, separated by blank lines.
 const FRAGMENTS: &str = include_str!("allocations.luau");

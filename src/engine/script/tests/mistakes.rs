@@ -1,6 +1,7 @@
 //! The findings of `kvdb check` and of an upload that need no running script.
 
-use crate::script::{check_source, likely_mistakes, source_errors};
+use crate::script::tools::hazards::{check_source, source_errors};
+use crate::script::tools::mistakes::likely_mistakes;
 
 fn findings(source: &str) -> Vec<String> {
     likely_mistakes(source, &[])

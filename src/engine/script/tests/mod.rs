@@ -1,18 +1,16 @@
 //! Tests of everything that scripts can and cannot do. Each test runs scripts on a real machine.
 
-mod apps;
-mod arguments;
-mod builtin;
+pub(crate) mod arguments;
 mod compiler;
 mod dates;
 mod examples;
 mod functions;
 mod fuzz;
 mod get;
-mod hashes;
-mod headers;
+pub(crate) mod hashes;
+pub(crate) mod headers;
 mod hints;
-mod input;
+pub(crate) mod input;
 mod json_digits;
 mod json_order;
 mod kept_modules;
@@ -27,7 +25,6 @@ mod permissions;
 mod profile;
 mod recipes;
 mod sandbox;
-mod signatures;
 mod strict;
 mod twins;
 
@@ -39,58 +36,62 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvdb_core::encoding;
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::keyspace;
-use kvdb_core::kv::memory::MemoryStore;
-use kvdb_core::kv::{
-    BucketId, BucketMeta, CommandId, Grant, PolicyPatch, Record, Response, Row, Script, ScriptName,
-    Store, Table, Transaction, Write, transaction,
+use kvdb_rows::encoding;
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::kv::memory::MemoryStore;
+use kvdb_rows::kv::{
+    BucketId, BucketMeta, CommandId, Record, Row, Script, ScriptName, Store, Table, Write, keyspace,
 };
-use kvdb_core::testing::cpu_time;
+use kvdb_rows::testing::cpu_time;
 use sha2::{Digest, Sha256};
 use smol_str::SmolStr;
 
-use super::Observe;
+use super::observed::Observe;
+use super::suspension::password::PasswordResult;
 use super::{
-    CallKind, Cost, Entropy, Handoff, HttpRequest, Limits, PasswordResult, PreparedCall, Report,
-    ScriptCall, Suspension, Vm, Watchdog,
+    CallKind, Cost, Entropy, Handoff, HttpRequest, Limits, PreparedCall, Report, ScriptCall, Vm,
+    Watchdog,
 };
+use crate::policy::PolicyPatch;
+use crate::policy::permission::Grant;
+use crate::transaction;
+use crate::transaction::Transaction;
+use crate::values::response::Response;
 
-const BUCKET: BucketId = BucketId(7);
+pub(crate) const BUCKET: BucketId = BucketId(7);
 /// 2026-11-22 13:14:15.678 UTC.
 const NOW: u64 = 1_795_353_255_678;
 
 /// A machine, a bucket, and the properties of the next call.
-struct World {
-    vm: Vm,
-    store: MemoryStore,
+pub(crate) struct World {
+    pub(crate) vm: Vm,
+    pub(crate) store: MemoryStore,
     grant: Grant,
     vars: BTreeMap<SmolStr, Bytes>,
-    request: HttpRequest,
+    pub(crate) request: HttpRequest,
     seed: u64,
-    now: u64,
-    readonly: bool,
-    is_private: bool,
-    passwords: Vec<PasswordResult>,
-    fetched: Vec<super::Fetched>,
+    pub(crate) now: u64,
+    pub(crate) readonly: bool,
+    pub(crate) is_private: bool,
+    pub(crate) passwords: Vec<PasswordResult>,
+    fetched: Vec<super::suspension::fetch::Fetched>,
     kind: CallKind,
     millis: u64,
 }
 
 /// The result of a call.
 #[derive(Debug)]
-struct Outcome {
-    result: Result<Response>,
+pub(crate) struct Outcome {
+    pub(crate) result: Result<Response>,
     /// Written keys with their new values; `None` for a deleted key.
-    writes: Vec<(String, Option<String>)>,
+    pub(crate) writes: Vec<(String, Option<String>)>,
     /// All written rows, including those that are no keys.
-    rows: Vec<Write>,
+    pub(crate) rows: Vec<Write>,
     /// CPU time.
     took: Duration,
     cost: Cost,
-    log: Vec<String>,
-    handoff: Option<Handoff>,
+    pub(crate) log: Vec<String>,
+    pub(crate) handoff: Option<Handoff>,
 }
 
 /// Ends a script at a CPU time, which does not depend on the load of the machine.
@@ -121,7 +122,7 @@ fn script(source: &str) -> Script {
     }
 }
 
-fn world() -> World {
+pub(crate) fn world() -> World {
     World::new(limits())
 }
 
@@ -130,7 +131,7 @@ const UNIQUE_INDEX: &str = r#"{"prefix":"x:","fields":["fold(e)"],"unique":true}
 fn add_index(world: &mut World, name: &str, definition: &str) {
     let definition = serde_json::from_str(definition).unwrap();
     let mut txn = world.transaction();
-    kvdb_core::kv::index::switch(&mut txn, &[(name.to_owned(), definition)].into()).unwrap();
+    crate::features::indexes::switch(&mut txn, &[(name.to_owned(), definition)].into()).unwrap();
     for write in txn.finish().writes {
         world.store.put(write.row.encode(BUCKET), write.value.unwrap());
     }
@@ -164,7 +165,7 @@ impl World {
         }
     }
 
-    fn with(mut self, key: &str, value: &str) -> Self {
+    pub(crate) fn with(mut self, key: &str, value: &str) -> Self {
         let value = Bytes::copy_from_slice(value.as_bytes());
         let record = Record { version: 12, expires_at: None, content_type: None, value };
         let row = Row { table: Table::Key, name: Bytes::copy_from_slice(key.as_bytes()) };
@@ -173,7 +174,7 @@ impl World {
     }
 
     /// Uploads a script, for `require`.
-    fn script(mut self, name: &str, source: &str) -> Self {
+    pub(crate) fn script(mut self, name: &str, source: &str) -> Self {
         let row = Row::script(&ScriptName::parse(name).unwrap());
         let script = encoding::encode(&script(source)).unwrap();
         self.store.put(row.encode(BUCKET), script.into());
@@ -185,14 +186,14 @@ impl World {
         self
     }
 
-    fn call(&self, source: &str) -> PreparedCall {
+    pub(crate) fn call(&self, source: &str) -> PreparedCall {
         PreparedCall {
             call: ScriptCall {
                 name: ScriptName::parse("test").unwrap(),
                 vars: Arc::new(self.vars.clone()),
                 request: Arc::new(self.request.clone()),
                 entropy: Entropy(Sha256::digest(self.seed.to_be_bytes()).into()),
-                resumed: super::Resumed {
+                resumed: super::suspension::Resumed {
                     passwords: self.passwords.clone(),
                     fetched: self.fetched.clone(),
                 },
@@ -206,7 +207,7 @@ impl World {
         }
     }
 
-    fn transaction(&self) -> Transaction {
+    pub(crate) fn transaction(&self) -> Transaction {
         let now = self.now;
         let mut txn =
             transaction::read_only(Arc::new(self.store.clone()), BUCKET, now).unwrap().unwrap();
@@ -216,7 +217,7 @@ impl World {
         txn
     }
 
-    fn policy(mut self, patch: PolicyPatch) -> Self {
+    pub(crate) fn policy(mut self, patch: PolicyPatch) -> Self {
         let policy = patch.create().unwrap().encode().unwrap();
         self.store.put(Row::policy().encode(BUCKET), policy.into());
         self
@@ -227,7 +228,7 @@ impl World {
     }
 
     /// Applies the writes of a call.
-    fn commit(&mut self, outcome: &Outcome) {
+    pub(crate) fn commit(&mut self, outcome: &Outcome) {
         for write in &outcome.rows {
             let row = write.row.encode(BUCKET);
             match &write.value {
@@ -237,7 +238,7 @@ impl World {
         }
     }
 
-    fn run(&mut self, source: &str) -> Outcome {
+    pub(crate) fn run(&mut self, source: &str) -> Outcome {
         let call = self.call(source);
         let txn = self.transaction();
         let begun = cpu_time();
@@ -260,13 +261,13 @@ impl World {
     }
 
     /// Runs a script that must succeed, and returns what it printed.
-    fn prints(&mut self, source: &str) -> String {
+    pub(crate) fn prints(&mut self, source: &str) -> String {
         let response = self.run(source).result.unwrap();
         String::from_utf8(response.body.to_vec()).unwrap()
     }
 
     /// Runs a script that must fail, and returns the message.
-    fn fails(&mut self, source: &str) -> String {
+    pub(crate) fn fails(&mut self, source: &str) -> String {
         match self.run(source).result {
             Err(Error::Script { message, .. }) => message,
             other => panic!("{source}: {other:?}"),
@@ -304,14 +305,14 @@ fn golden(outcome: &Outcome) -> String {
 }
 
 #[track_caller]
-fn expect(outcome: &Outcome, golden_text: &str) {
+pub(crate) fn expect(outcome: &Outcome, golden_text: &str) {
     let trimmed: Vec<&str> = golden_text.trim().lines().map(str::trim).collect();
     assert_eq!(golden(outcome).trim(), trimmed.join("\n"));
 }
 
 /// Counts its calls.
 #[derive(Default)]
-struct Counting(Cell<u64>);
+pub(crate) struct Counting(Cell<u64>);
 
 impl Watchdog for Counting {
     fn check(&self) -> Result<()> {

@@ -55,7 +55,10 @@ fn a_message_names_the_cause_and_the_replacement() {
         ("require('debug')", "cannot inspect"),
         ("require('socket.http')", "`kvdb.fetch`"),
     ] {
-        let message = match crate::script::check(&ScriptName::parse("test").unwrap(), source) {
+        let message = match crate::script::luau::compile::check(
+            &ScriptName::parse("test").unwrap(),
+            source,
+        ) {
             Ok(()) => world().strict().fails(source),
             Err(error) => error.to_string(),
         };

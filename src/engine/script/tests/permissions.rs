@@ -1,8 +1,9 @@
 //! Times to live, tokens, permissions, and read-only scripts.
 
-use kvdb_core::kv::{Credential, Execute, Permission, grant};
-
 use super::*;
+use crate::access::authority::grant;
+use crate::policy::Credential;
+use crate::policy::permission::{Execute, Permission};
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -179,7 +180,7 @@ fn each_token_is_different_and_needs_a_signing_key() {
 
 #[test]
 fn too_many_tokens_are_a_message_for_the_script() {
-    use kvdb_core::kv::limits::TOKENS_MAX;
+    use crate::values::limits::TOKENS_MAX;
     let mut world = signing();
     let mut meta = BucketMeta { now: NOW, revision: 41, ..BucketMeta::default() };
     meta.counts.tokens = TOKENS_MAX - 1;

@@ -1,10 +1,9 @@
 //! The lines that a dry run or the error of a limit names as the most expensive.
 
-use kvdb_core::kv::LineCost;
-
 use super::strict::indexed;
 use super::*;
 use crate::script::luau::stack::LOOKUPS;
+use crate::values::line_cost::LineCost;
 
 /// Returns the profile of a dry run, in the order of the source.
 fn profile(world: &mut World, source: &str) -> Vec<LineCost> {

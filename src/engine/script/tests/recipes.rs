@@ -1,10 +1,9 @@
 //! Each recipe does what it does for the owner, or fails with a client error: for any access key, under `default_ttl`, and
 //! with binary input.
 
-use kvdb_core::api::ErrorCode;
-use kvdb_core::kv::Credential;
-
 use super::*;
+use crate::api::ErrorCode;
+use crate::policy::Credential;
 
 /// A recipe, and its query or body.
 const CALLS: [(&str, &str); 16] = [
@@ -96,7 +95,8 @@ fn every_recipe_is_right_or_fails_clearly() {
         };
         for key in ["w", "r", "s"] {
             world.grant =
-                kvdb_core::kv::grant(&mut world.transaction(), &Credential::new(key)).unwrap();
+                crate::access::authority::grant(&mut world.transaction(), &Credential::new(key))
+                    .unwrap();
             let seen = world.run(&source);
             // A token's text depends on the bucket's salt.
             let is_right = keys(&seen) == keys(&right)

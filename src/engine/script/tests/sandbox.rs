@@ -55,7 +55,7 @@ fn bytecode_is_refused() {
     let bytecode = crate::script::luau::compile::compile("kvdb.say('hi')").unwrap();
     let source = String::from_utf8_lossy(&bytecode).into_owned();
     assert!(matches!(
-        crate::script::check(&ScriptName::parse("b").unwrap(), &source),
+        crate::script::luau::compile::check(&ScriptName::parse("b").unwrap(), &source),
         Err(Error::Invalid(_))
     ));
     assert!(world().fails(&source).starts_with("script `test` line 1:"));
@@ -349,7 +349,7 @@ fn a_byte_order_mark_and_a_first_line_for_the_shell_are_skipped() {
     for begin in ["\u{feff}", "#!/usr/bin/env lua", "\u{feff}#!/usr/bin/lua -w"] {
         let source = format!("{begin}\nkvdb.print('ran')");
         assert_eq!(world().prints(&source), "ran", "{begin:?}");
-        crate::script::check(&ScriptName::parse("a").unwrap(), &source).unwrap();
+        crate::script::luau::compile::check(&ScriptName::parse("a").unwrap(), &source).unwrap();
         let message = world().fails(&format!("{begin}\nkvdb.gett()"));
         assert!(message.starts_with("script `test` line 2: "), "{message}");
         assert!(message.ends_with("use `kvdb.get`"), "{message}");
@@ -385,12 +385,15 @@ fn nested_source_does_not_overflow_the_stack() {
         [("(", ")"), ("{", "}"), ("do ", " end"), ("if 1 then ", " end"), ("f(", ")"), ("not ", "")]
     {
         let source = format!("return {}1{}", open.repeat(60_000 / open.len()), close.repeat(100));
-        assert!(crate::script::check(&name, &source).is_err(), "{open}");
+        assert!(crate::script::luau::compile::check(&name, &source).is_err(), "{open}");
     }
     let long = format!("return {}1", "1 .. ".repeat(50_000));
-    let _ = crate::script::check(&name, &long);
+    let _ = crate::script::luau::compile::check(&name, &long);
     let too_large = "-".repeat(300 << 10);
-    assert!(matches!(crate::script::check(&name, &too_large), Err(Error::TooLarge { .. })));
+    assert!(matches!(
+        crate::script::luau::compile::check(&name, &too_large),
+        Err(Error::TooLarge { .. })
+    ));
 }
 
 #[test]

@@ -1,8 +1,7 @@
 //! The meaning of `strict`, and the options and numbers that must not get lost.
 
-use kvdb_core::api::ErrorCode;
-
 use super::*;
+use crate::api::ErrorCode;
 
 /// 101 records with numbers, and one without the field.
 pub(super) fn indexed() -> World {

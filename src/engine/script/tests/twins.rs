@@ -1,9 +1,8 @@
 //! Each mistake beside its harmless twin: the mistake commits nothing, and the twin keeps its result.
 
-use kvdb_core::api::ErrorCode;
-
 use super::strict::indexed;
 use super::*;
+use crate::api::ErrorCode;
 use crate::script::AppRequest;
 
 /// A mistake, its status, a part of its message, and a twin that asserts its own result.
@@ -481,9 +480,9 @@ fn a_token_for_a_key_stops_at_its_colon() {
             .run("kvdb.print(kvdb.access_token({\nprefix = kvdb.key('cart', kvdb.var.user)}))");
         world.commit(&outcome);
         let token =
-            kvdb_core::kv::Credential::new(String::from_utf8_lossy(&outcome.result.unwrap().body));
+            crate::policy::Credential::new(String::from_utf8_lossy(&outcome.result.unwrap().body));
         assert_eq!(
-            kvdb_core::kv::grant(&mut world.transaction(), &token).unwrap().prefix,
+            crate::access::authority::grant(&mut world.transaction(), &token).unwrap().prefix,
             format!("cart:{end}")
         );
     }

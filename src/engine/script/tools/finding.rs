@@ -27,5 +27,5 @@ pub(super) fn is_ours(tokens: &[Located<'_>], open: usize) -> bool {
 pub(in crate::script) fn is_exempt(source: &str) -> bool {
     source
         .lines()
-        .any(|line| line.trim_start_matches(kvdb_core::text::BYTE_ORDER_MARK).trim() == "--!nolint")
+        .any(|line| line.trim_start_matches(kvdb_rows::text::BYTE_ORDER_MARK).trim() == "--!nolint")
 }

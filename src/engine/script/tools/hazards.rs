@@ -3,16 +3,16 @@
 
 use std::collections::BTreeMap;
 
+use kvdb_rows::error::{Error, Result};
+
 use super::finding::{Finding, is_exempt, is_ours};
 use super::parameters::{Inputs, LOOK_AHEAD};
-use crate::script::modules::is_vendored;
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::number::EXACT_MAX;
-
 use super::validators::{early_exits, regular_expressions};
 use crate::script::luau::calls::{Call, callee, calls};
 use crate::script::luau::lexer::Token::{Sign, Text, Word};
 use crate::script::luau::lexer::{Located, line_finder, tokens};
+use crate::script::modules::is_vendored;
+use crate::values::number::EXACT_MAX;
 
 /// The options without which a call does more than it was meant to.
 const SAFEGUARDS: [&str; 3] = ["if_version", "permissions", "prefix"];

@@ -2,22 +2,21 @@
 //! cannot work.
 
 use std::collections::BTreeSet;
-
 use std::rc::Rc;
 
-use kvdb_core::error::{Error, Result};
+use kvdb_rows::error::{Error, Result};
 use mlua::{Table, Value};
 
 use super::finding::Finding;
-use crate::script::functions::BUILTIN_MODULES;
-
+use crate::features::apps::routes;
+use crate::features::apps::routes::Route;
+use crate::features::coordination::lua::BUILTIN_MODULES;
 use crate::script::functions::relative_name;
 use crate::script::host::Host;
 use crate::script::limits::Limits;
 use crate::script::luau::allowed::is_library;
 use crate::script::luau::lexer::{Located, Token, tokens};
 use crate::script::luau::sandbox::Sandbox;
-use crate::script::routes::{self, Route};
 
 /// The definitions of `kvdb` and `test` for editors.
 pub const DEFINITIONS: &str = include_str!("../kvdb.d.luau");
@@ -122,7 +121,7 @@ impl Linter {
 
 /// Finds each literal `kvdb.index("NAME")` whose name is not among `known`.
 pub fn unknown_indexes(source: &str, known: &BTreeSet<String>) -> Vec<Finding> {
-    use Token::{Sign, Text, Word};
+    use crate::script::luau::lexer::Token::{Sign, Text, Word};
     let tokens = tokens(source);
     let check = |start: usize| {
         let [(_, Word("kvdb")), (_, Sign(".")), (_, Word("index")), rest @ ..] =
@@ -160,7 +159,7 @@ fn list(path: &str, table: &Table, names: &mut BTreeSet<String>) -> mlua::Result
 /// Checks the literal keys of the table in `kvdb.serve({…})`, and keys elsewhere that are given a function and look like
 /// routes.
 fn check_routes(mut rest: &[Located<'_>]) -> Vec<Finding> {
-    use Token::{Sign, Word};
+    use crate::script::luau::lexer::Token::{Sign, Word};
     // The depth of braces within the table of routes; 0 outside of it.
     let (mut findings, mut depth) = (Vec::new(), 0_usize);
     // The earlier routes of that table.
@@ -197,7 +196,7 @@ fn check_route<'s>(
     tokens: &[Located<'s>],
     entries: Option<&mut Vec<Route<'s>>>,
 ) -> Option<Finding> {
-    use Token::{Sign, Text, Word};
+    use crate::script::luau::lexer::Token::{Sign, Text, Word};
     let [(_, Sign("[")), (at, Text(text)), (_, Sign("]")), (_, Sign("=")), (_, value), ..] = tokens
     else {
         return None;

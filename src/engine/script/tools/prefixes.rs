@@ -8,7 +8,7 @@ use crate::script::luau::calls::{Call, callee};
 use crate::script::luau::lexer::Located;
 use crate::script::luau::lexer::Token::{Sign, Text, Word};
 
-pub(in crate::script) const OPEN_PREFIX: &str = "as a prefix, this key also covers those whose last part is longer, as `ann` covers `anna`: add \"\" as the last part. To search by the first letters, put the call in parentheses";
+pub(crate) const OPEN_PREFIX: &str = "as a prefix, this key also covers those whose last part is longer, as `ann` covers `anna`: add \"\" as the last part. To search by the first letters, put the call in parentheses";
 
 /// Maximum calls of one helper that are followed, so that the work stays linear.
 const HELPER_CALLS_MAX: usize = 64;

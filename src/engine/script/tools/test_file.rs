@@ -7,17 +7,15 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvdb_core::encoding;
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::jobs::{Response, Send};
-use kvdb_core::kv::limits::JOB_PAYLOAD_BYTES_MAX;
-use kvdb_core::kv::memory::MemoryStore;
-use kvdb_core::kv::{
-    BucketId, Grant, Overlay, Row, Script, ScriptMode, ScriptName, Store, Transaction,
-};
+use kvdb_rows::encoding;
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::kv::memory::MemoryStore;
+use kvdb_rows::kv::{BucketId, Row, Script, ScriptMode, ScriptName, Store};
 use mlua::{Function, Lua, LuaString, Table};
 use sha2::{Digest, Sha256};
 
+use crate::outbound::exchange::{Response, Send};
+use crate::policy::permission::Grant;
 use crate::script::call::{PreparedCall, ScriptCall};
 use crate::script::host::Host;
 use crate::script::kind::CallKind;
@@ -29,6 +27,9 @@ use crate::script::luau::stack::{LIBRARY, raise};
 use crate::script::random::Entropy;
 use crate::script::value;
 use crate::script::vm::Vm;
+use crate::transaction::Transaction;
+use crate::transaction::overlay::Overlay;
+use crate::values::limits::JOB_PAYLOAD_BYTES_MAX;
 
 /// The bucket in memory that holds the files.
 const FILES: BucketId = BucketId(1);

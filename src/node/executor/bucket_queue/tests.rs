@@ -146,12 +146,12 @@ fn failed_requests_run_again_in_their_order() {
 
 #[test]
 fn a_full_queue_keeps_a_reserve_for_leases() {
-    use kvdb_core::kv::coordination::{Action, Call};
+    use kvdb_engine::features::coordination::{Action, Call};
     let queue = BucketQueue::new(BucketId(1));
     let fill = |action| {
         let request = BucketRequest::Coordinate(
             Call { action, arguments: Vec::new() },
-            kvdb_core::kv::Credential::NONE,
+            kvdb_engine::policy::Credential::NONE,
         );
         let requests = std::iter::repeat(request).map(QueuedRequest::of);
         Vec::from_iter(
@@ -166,10 +166,10 @@ fn a_full_queue_keeps_a_reserve_for_leases() {
 
 /// A client's single call, which has this number as its seed.
 fn call(number: u64) -> (QueuedRequest, Receiver<CallResult>) {
-    use kvdb_core::kv::coordination::{Action, Call};
+    use kvdb_engine::features::coordination::{Action, Call};
     let call = Call { action: Action::Push, arguments: Vec::new() };
     let (mut queued, response) =
-        QueuedRequest::of(BucketRequest::Coordinate(call, kvdb_core::kv::Credential::NONE));
+        QueuedRequest::of(BucketRequest::Coordinate(call, kvdb_engine::policy::Credential::NONE));
     queued.request.seed = number;
     (queued, response)
 }

@@ -32,7 +32,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::thread::Thread;
 
-use kvdb_core::error::{Error, Result};
+use kvdb_rows::error::{Error, Result};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::batching::Batching;
@@ -356,7 +356,7 @@ impl Lanes {
 
 #[cfg(test)]
 mod tests {
-    use kvdb_core::kv::BucketId;
+    use kvdb_rows::kv::BucketId;
 
     use super::*;
 

@@ -9,7 +9,7 @@ use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use kvdb_core::kv::BucketId;
+use kvdb_rows::kv::BucketId;
 use parking_lot::Mutex;
 
 /// Maximum number of slow scripts. Beyond it, the one that ran least recently is forgotten, and found again when it runs.

@@ -5,8 +5,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use kvdb_core::error::Result;
 use kvdb_engine::script::Watchdog;
+use kvdb_rows::error::Result;
 
 use super::time_limit::TimeLimit;
 use super::{Lane, threads};

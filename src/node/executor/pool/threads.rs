@@ -91,7 +91,7 @@ mod tests {
     use std::sync::mpsc::{Sender, channel};
     use std::thread::JoinHandle;
 
-    use kvdb_core::kv::BucketId;
+    use kvdb_rows::kv::BucketId;
     use parking_lot::Mutex;
 
     use super::*;

@@ -7,9 +7,9 @@
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-use kvdb_core::error::{Error, Result};
 use kvdb_engine::script::{Limits, Watchdog};
 use kvdb_replica::storage::DiskSpeed;
+use kvdb_rows::error::{Error, Result};
 
 use super::threads;
 use crate::executor::disk_rules;

@@ -12,10 +12,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::jobs::Response;
-use kvdb_core::kv::{BucketId, Row};
-use kvdb_engine::script::Fetch;
+use kvdb_engine::outbound::exchange::Response;
+use kvdb_engine::script::suspension::fetch::Fetch;
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::kv::{BucketId, Row};
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout_at};
@@ -36,7 +36,7 @@ const CALLS_MAX: usize = 512;
 const BUCKET_CALLS_MAX: usize = CALLS_MAX * 7 / 8;
 
 /// Sends a request within a time. The response describes any failure.
-pub type Fetcher =
+pub(crate) type Fetcher =
     Arc<dyn Fn(BucketId, Fetch, Duration) -> BoxFuture<'static, Response> + Send + Sync>;
 
 pub(in crate::executor) struct Fetches {

@@ -1,7 +1,7 @@
 //! Requests that wait for slow work between two runs, while their bucket serves others.
 
-pub(super) mod fetches;
-pub(super) mod open_sends;
+pub(crate) mod fetches;
+pub mod open_sends;
 pub(super) mod passwords;
 mod places;
 pub(super) mod prefetch;

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use kvdb_core::kv::BucketId;
+use kvdb_rows::kv::BucketId;
 use tokio::sync::watch;
 
 /// Maximum wait: the default timeout of an endpoint, and a moment to settle. A follower that forwards a transfer of

@@ -8,10 +8,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use kvdb_core::error::{Error, Result};
-use kvdb_core::kv::BucketId;
-use kvdb_engine::script::PasswordInput;
+use kvdb_engine::script::suspension::password::PasswordInput;
 use kvdb_replica::storage;
+use kvdb_rows::error::{Error, Result};
+use kvdb_rows::kv::BucketId;
 
 use crate::executor::request::QueuedRequest;
 use crate::executor::waiting::{FairQueue, Queues, Waiter};

@@ -10,15 +10,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use kvdb_core::kv::{BucketId, CommandId, store};
 use kvdb_engine::eval::{self, Context, Request};
 use kvdb_engine::script::Vm;
+use kvdb_rows::kv::{BucketId, CommandId, store};
 
-use crate::executor::Executor;
 use crate::executor::bucket_queue::BucketQueue;
-use crate::executor::disk_rules;
 use crate::executor::pool::time_limit::TimeLimit;
 use crate::executor::request::QueuedRequest;
+use crate::executor::{Executor, disk_rules};
 
 /// Takes a request whose run has missed a row.
 pub(in crate::executor) fn submit(

@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use fastrand::Rng;
 use futures::FutureExt;
-use kvdb_core::kv::{
-    self, BucketId, BucketName, Condition, Credential, Operation, Outcome, PolicyPatch, ScriptMode,
-    ScriptName, Store, store,
-};
 use kvdb_engine::eval::BucketRequest;
+use kvdb_engine::operations::operation::{Condition, Operation};
+use kvdb_engine::policy::{Credential, PolicyPatch};
 use kvdb_engine::script::ScriptCall;
 use kvdb_replica::storage::{DataDir, State, Tuning};
+use kvdb_rows::kv;
+use kvdb_rows::kv::{BucketId, BucketName, Outcome, ScriptMode, ScriptName, Store, memory, store};
 use tempfile::TempDir;
 use tokio::sync::{mpsc, watch};
 
@@ -101,7 +101,7 @@ struct Model {
     leader: usize,
     term: u64,
     /// The committed entries, applied to a plain map.
-    committed: (usize, kv::memory::MemoryStore),
+    committed: (usize, memory::MemoryStore),
     callers: Vec<Caller>,
     calls: u64,
     /// The highest count in a response, by bucket.
@@ -131,7 +131,7 @@ impl Node {
 
 impl Model {
     fn new(real: &Executor, seed: u64) -> Self {
-        let mut reference = kv::memory::MemoryStore::default();
+        let mut reference = memory::MemoryStore::default();
         kv::record_nodes(&mut reference, []).unwrap();
         let (vm, log, callers, seen, rejected, stalled, covered) = Default::default();
         Model {

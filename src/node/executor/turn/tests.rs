@@ -1,22 +1,24 @@
 //! Parts of a turn, on the executor of a real node. Each test has a queue of its own, which no thread of the pool knows.
 
-use kvdb_core::kv::{BucketId, BucketName, Credential, Operation, PolicyPatch, ScriptName};
 use kvdb_engine::eval::BucketRequest;
+use kvdb_engine::operations::operation::Operation;
+use kvdb_engine::policy::{Credential, PolicyPatch};
 use kvdb_engine::script::ScriptCall;
+use kvdb_rows::kv::{BucketId, BucketName, ScriptName};
 use tempfile::TempDir;
 use tokio::sync::oneshot::{self, Receiver};
 use tokio::time::timeout;
 
 use super::*;
-use crate::node::Node;
+use crate::member::Node;
 
 const SOON: Duration = Duration::from_secs(10);
 const NEVER: Duration = Duration::from_secs(3600);
 
 pub(super) async fn start() -> (Node, Arc<Executor>, TempDir) {
     let dir = tempfile::tempdir().unwrap();
-    let node = crate::node::tests::start(&dir, 1).await.remove(0);
-    let executor = Arc::clone(node.group().executor());
+    let node = crate::member::tests::start(&dir, 1).await.remove(0);
+    let executor = Arc::clone(node.database().executor());
     (node, executor, dir)
 }
 
@@ -81,7 +83,7 @@ async fn a_turn_of_the_directory_sees_a_deletion_that_was_applied_during_it() {
         turn.proposals.send();
         timeout(SOON, response).await.unwrap().unwrap().unwrap();
         let delete = BucketRequest::Operation(Operation::DeleteBucket, Credential::new("s"), None);
-        node.group().execute(&name(), delete, None).await.unwrap();
+        node.database().execute(&name(), delete, None).await.unwrap();
     }
 }
 
@@ -101,17 +103,17 @@ async fn an_error_that_a_proposed_write_has_caused_waits_for_its_commit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_stops_at_a_miss_only_until_it_has_been_prefetched() {
-    use crate::node::tests::set;
+    use crate::member::tests::set;
 
     let (node, executor, _dir) = start().await;
-    node.group().create_bucket(name(), PolicyPatch::default(), None).await.unwrap();
+    node.database().create_bucket(name(), PolicyPatch::default(), None).await.unwrap();
     // Each value has a block of its own.
     let write = |number| set(&format!("k{number}"), &"x".repeat(9000));
     for number in 0..9 {
-        node.group().execute(&name(), write(number), None).await.unwrap();
+        node.database().execute(&name(), write(number), None).await.unwrap();
     }
     executor.state.make_cold().unwrap();
-    let mut turn = ManualTurn::new(executor, node.group().bucket_id(&name()).await.unwrap());
+    let mut turn = ManualTurn::new(executor, node.database().bucket_id(&name()).await.unwrap());
     for (number, may_prefetch) in [(3, false), (6, true)] {
         let (queued, response) = QueuedRequest::of(write(number));
         turn.queue.enqueue(QueuedRequest { may_prefetch, ..queued }).unwrap();

@@ -8,7 +8,7 @@ use parking_lot::MutexGuard;
 /// The threads that a pool keeps while it is idle.
 pub(in crate::executor) const KEPT_THREADS: usize = 4;
 /// A further thread may end after this time without work.
-const IDLE_TIME: Duration = Duration::from_millis(if kvdb_core::IN_UNIT_TESTS { 20 } else { 2000 });
+const IDLE_TIME: Duration = Duration::from_millis(if kvdb_rows::IN_UNIT_TESTS { 20 } else { 2000 });
 
 /// Adds this thread to a list and sleeps. Work wakes the last thread of the list, whose caches are the warmest.
 /// Returns true if the thread may end, and the pool has not needed it for a while.

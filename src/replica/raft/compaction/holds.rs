@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::raft::types::NodeId;
+use crate::peer::NodeId;
 
 /// A hold ends if its follower acknowledges no entry for this long.
 const STALLED_AFTER: Duration = Duration::from_secs(30);

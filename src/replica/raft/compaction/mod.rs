@@ -19,7 +19,7 @@ pub(super) use plan::Rules;
 use plan::{Plan, Purge};
 pub(super) use transfer::Transfer;
 
-use super::types::NodeId;
+use crate::peer::NodeId;
 
 /// Approximate bytes of an entry in the log in addition to its payload.
 const ENTRY_OVERHEAD: u64 = 64;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use super::Compaction;
 use super::holds::HoldId;
-use crate::raft::types::NodeId;
+use crate::peer::NodeId;
 use crate::storage::Throttle;
 
 /// A busy leader rests this many times as long as it has sent.

@@ -12,8 +12,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::peer::NodeId;
 use crate::raft::io_timer::IoTimer;
-use crate::raft::types::{NodeId, Term};
+use crate::raft::types::Term;
 
 /// Time that the other voters give a leader's chosen successor to win.
 pub(in crate::raft) const HANDOVER_TIME: Duration = Duration::from_secs(3);

@@ -42,9 +42,10 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::leader_contact::LeaderContact;
+use crate::peer::NodeId;
 use crate::peer::{Connector, Link};
 use crate::raft::state_machine::StateMachine;
-use crate::raft::types::{NodeId, Raft, Vote};
+use crate::raft::types::{Raft, Vote};
 
 /// Maximum wait until a connection is refused.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);

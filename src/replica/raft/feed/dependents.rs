@@ -205,9 +205,11 @@ impl Drop for Dependent {
 
 #[cfg(test)]
 mod tests {
-    use kvdb_core::kv::read_set::Recorder;
-    use kvdb_core::kv::{Key, ListRange, Overlay, Row, Table, Transaction, Write};
+    use kvdb_engine::transaction::overlay::Overlay;
+    use kvdb_engine::transaction::read_set::Recorder;
+    use kvdb_engine::transaction::{ListRange, Transaction};
     use kvdb_rows::kv::memory::MemoryStore;
+    use kvdb_rows::kv::{Key, Row, Table, Write};
 
     use super::*;
 

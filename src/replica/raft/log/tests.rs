@@ -24,9 +24,10 @@ use super::disk::SystemDisk;
 use super::store::SEGMENTS;
 use super::synced_position::SyncedPosition;
 use super::*;
+use crate::peer::Peer;
 use crate::raft::testing::Machine;
 use crate::raft::types::{
-    Entry, EntryPayload, IOFlushed, Membership, Payload, Peer, TypeConfig, Vote, log_id,
+    Entry, EntryPayload, IOFlushed, Membership, Payload, TypeConfig, Vote, log_id,
 };
 
 fn dir() -> TempDir {

@@ -9,8 +9,9 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
 use super::LOOK_EVERY;
+use crate::peer::NodeId;
 use crate::raft::raft_group::RaftGroup;
-use crate::raft::types::{LogId, Metrics, NodeId};
+use crate::raft::types::{LogId, Metrics};
 
 /// Time for a voter to store an entry that a quorum has stored already.
 const PROBE_TIME: Duration = Duration::from_secs(1);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use kvdb_rows::error::{Error, Result};
 
 use super::followers::Follower;
-use crate::raft::types::NodeId;
+use crate::peer::NodeId;
 
 /// Entries that a member may lack and still count as having the log: under load, the newest are always on their way.
 pub const LAG_MAX: u64 = 20_000;

@@ -33,10 +33,9 @@ use self::guards::{Fitness, Members};
 use super::errors::{not_leader, raft_failed};
 use super::log::LogStore;
 use super::raft_group::RaftGroup;
-use super::types::{
-    Entry, EntryPayload, IOFlushed, Membership, Metrics, NodeId, Peer, TypeConfig, log_id,
-};
+use super::types::{Entry, EntryPayload, IOFlushed, Membership, Metrics, TypeConfig, log_id};
 use crate::peer::MemberInfo;
+use crate::peer::{NodeId, Peer};
 
 /// Maximum time for a change of membership or leadership.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);

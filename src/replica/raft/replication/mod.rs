@@ -42,7 +42,7 @@ mod peer_client;
 mod pipeline;
 mod rpc_error;
 mod server;
-mod snapshot;
+pub(super) mod snapshot;
 mod traffic;
 
 pub(super) use apply_delay::ReadFlag;
@@ -50,5 +50,4 @@ pub(super) use network::Network;
 pub(super) use peer_client::Context;
 pub use server::CHECKPOINT;
 pub(super) use server::{Server, routes};
-pub(super) use snapshot::Receiver;
 pub(super) use traffic::Traffic;

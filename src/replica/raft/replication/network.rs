@@ -9,7 +9,8 @@ use kvdb_rows::error::Result;
 use openraft::network::RaftNetworkFactory;
 
 use super::peer_client::{Context, PeerClient, Purpose};
-use crate::raft::types::{NodeId, Peer, TypeConfig};
+use crate::peer::{NodeId, Peer};
+use crate::raft::types::TypeConfig;
 
 pub(in crate::raft) struct Network {
     context: Context,

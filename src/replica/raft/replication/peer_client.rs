@@ -38,10 +38,11 @@ use super::rpc_error::{RpcError, check_accepted, interrupted, unreachable};
 use super::server::{INVENTORY, TERM};
 use super::snapshot;
 use super::traffic::Traffic;
+use crate::peer::NodeId;
 use crate::peer::{Connector, Frames, HELLO, frame, version_over};
 use crate::raft::compaction::{Compaction, Transfer};
 use crate::raft::election::{Candidacy, Quiet};
-use crate::raft::types::{NodeId, Snapshot, TypeConfig, Vote};
+use crate::raft::types::{Snapshot, TypeConfig, Vote};
 use crate::raft::wire;
 use crate::storage::{Checkpoint, Pace, TableId};
 

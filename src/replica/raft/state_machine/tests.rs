@@ -6,7 +6,8 @@ use kvdb_rows::kv::{DIRECTORY, Effect, Row, Table, Write, store};
 use tempfile::TempDir;
 
 use super::*;
-use crate::raft::types::{Peer, log_id};
+use crate::peer::Peer;
+use crate::raft::types::log_id;
 use crate::storage::{DataDir, Tuning};
 
 fn open() -> (StateMachine, (DataDir, TempDir)) {

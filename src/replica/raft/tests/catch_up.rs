@@ -10,8 +10,9 @@ use kvdb_rows::version::VERSION;
 use super::node::{Node, row, timing, version_row};
 use super::{a_while, until};
 use crate::raft::applied::check_position;
+use crate::raft::feed::{Notice, Received};
+use crate::raft::replication::CHECKPOINT;
 use crate::raft::types::Snapshot;
-use crate::raft::{CHECKPOINT, Notice, Received};
 
 const SNAPSHOT: &str = "/raft/snapshot";
 

@@ -20,9 +20,10 @@ use tokio::sync::oneshot;
 use super::network::Network;
 use super::until;
 use crate::peer::{Connector, HELLO, NodeId, Peer, PeerIdentity, authenticate};
+use crate::raft::log::{self, LogStore};
+use crate::raft::replication::CHECKPOINT;
 use crate::raft::{
-    BeforeVersion, CHECKPOINT, LogOptions, LogStore, Proposal, ProposalOutcome, Proposer,
-    RaftGroup, StateMachine, Timing,
+    BeforeVersion, Proposal, ProposalOutcome, Proposer, RaftGroup, StateMachine, Timing,
 };
 use crate::storage::{DataDir, Pace, State, Tuning};
 
@@ -79,7 +80,7 @@ impl Disk {
     }
 
     pub(super) fn open_log(&self) -> LogStore {
-        let options = LogOptions { segment_bytes: 4096, cache_bytes: 1024, read_bytes: 4096 };
+        let options = log::Options { segment_bytes: 4096, cache_bytes: 1024, read_bytes: 4096 };
         LogStore::open_with(&self.data.log(), options).unwrap()
     }
 

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use super::node::{Node, timing};
 use super::{a_while, until};
-use crate::raft::{HoldLimit, Timing};
+use crate::raft::Timing;
+use crate::raft::compaction::HoldLimit;
 
 fn short_log() -> Timing {
     Timing { snapshot_entries: 10, keep_entries: 5, ..timing() }

@@ -12,9 +12,10 @@ use openraft::storage::RaftLogStorage;
 use super::network::Network;
 use super::node::{Disk, Node, meta, peer, row, timing};
 use crate::raft::applied::read_applied;
+use crate::raft::log::LogStore;
 use crate::raft::types::{Entry, EntryPayload, IOFlushed, Membership, Vote, log_id};
 use crate::raft::{
-    LogStore, Replay, WholeLog, applied_index, apply_log, check_log, check_stopped_log, found_alone,
+    Replay, WholeLog, applied_index, apply_log, check_log, check_stopped_log, found_alone,
 };
 use crate::storage::{Identity, StoppedState};
 

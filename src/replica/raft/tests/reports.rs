@@ -12,9 +12,10 @@ use tokio::sync::watch;
 
 use super::node::{Node, row, timing};
 use super::until;
+use crate::raft::feed::{Notice, Received};
 use crate::raft::status::{HeardLeader, follow_leadership, has_everything};
 use crate::raft::types::{Metrics, Vote, log_id};
-use crate::raft::{Leadership, Notice, ProposalOutcome, RaftStatus, Received, applied_index, wire};
+use crate::raft::{Leadership, ProposalOutcome, RaftStatus, applied_index, wire};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_sole_voter_knows_by_itself_that_its_state_is_current() {

@@ -4,6 +4,7 @@
 //! such as a voter without an address. The conversions name every field of openraft's messages. So a field
 //! that a new release adds breaks the build here, where somebody must decide what to do with it.
 
+use crate::peer;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -91,7 +92,7 @@ impl From<&types::Membership> for Membership {
     fn from(membership: &types::Membership) -> Self {
         Membership {
             configs: membership.get_joint_config().clone(),
-            nodes: membership.nodes().map(|(id, peer)| (*id, types::Peer::clone(peer))).collect(),
+            nodes: membership.nodes().map(|(id, peer)| (*id, peer::Peer::clone(peer))).collect(),
         }
     }
 }

@@ -13,13 +13,14 @@
 
 mod convert;
 
+use kvdb_rows::encoding;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use kvdb_rows::encoding;
 use serde::{Deserialize, Serialize};
 
-use super::types::{NodeId, Peer, Term};
+use super::types::Term;
+use crate::peer::{NodeId, Peer};
 
 /// A position in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -5,7 +5,7 @@ mod workloads;
 use std::time::{Duration, Instant};
 
 use cluster_tests::launch::Launch;
-use kvdb::bench::{CALL_MAX, Pace, Plan, Report};
+use kvdb::cli::bench::generator::{CALL_MAX, Pace, Plan, Report};
 
 use super::records::create;
 use super::row::{Measure, Measured, Row};

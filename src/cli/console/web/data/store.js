@@ -32,7 +32,7 @@ export async function listKeys(bucket, query, signal) {
 
 /**
  * The cursor of the page that begins with a key or folder. It mirrors `parse_cursor` in
- * src/http/handlers/list/tree.rs, because turning pages up to that name could take thousands of requests.
+ * src/server/http/handlers/list/tree.rs, because turning pages up to that name could take thousands of requests.
  * @param {Bytes} name
  */
 export const cursorAt = (name) => btoa(name).replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");

@@ -5,13 +5,13 @@ mod rule;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use kvdb_core::error::Error;
-use kvdb_core::text::{BYTE_ORDER_MARK, without_bom};
+use kvdb_rows::error::Error;
+use kvdb_rows::text::{BYTE_ORDER_MARK, without_bom};
 use mlua::{Lua, LuaString, Table, Value, Variadic};
 use smallvec::SmallVec;
 
 use self::rule::{Given, RULES_MAX, Rule};
-use super::{json, json_origins, json_proxy};
+use super::{json, json_proxy};
 use crate::script::arguments::wrong_type;
 use crate::script::call::{HttpRequest, REMOTE_ADDR};
 use crate::script::host::Host;

@@ -3,18 +3,19 @@
 use std::cmp::Ordering;
 
 use bytes::Bytes;
-use kvdb_core::kv::Number;
 use mlua::{Function, Lua, LuaString, Table, Value};
 use smallvec::SmallVec;
 
-use super::{DECLARATION, json_proxy};
+use super::DECLARATION;
 use crate::script::arguments::lua_string;
+use crate::script::functions::json_proxy;
 use crate::script::host::Host;
 use crate::script::luau::budget::OrMessage;
 use crate::script::luau::fallible::{globals, has_metatable};
 use crate::script::luau::raw::{Cursor, Peeked, SECOND, Slot, Stack};
 use crate::script::numbers::{self, compare, may_be_rounded};
 use crate::script::value::{self, unwrapped};
+use crate::values::number::Number;
 
 /// Maximum rules within the `of` of one parameter. It also ends a declaration that contains itself.
 pub(super) const RULES_MAX: usize = 128;
@@ -359,9 +360,15 @@ impl<'r> Rule<'r> {
             Given::Text(text)
                 if matches!(self.kind, Type::List | Type::Object) && !text.is_empty() =>
             {
-                let parsed = super::json::parse(self.host, self.lua, self.array_mt, &text, true)?
-                    .ok()
-                    .filter(Value::is_table);
+                let parsed = crate::script::functions::json::parse(
+                    self.host,
+                    self.lua,
+                    self.array_mt,
+                    &text,
+                    true,
+                )?
+                .ok()
+                .filter(Value::is_table);
                 parsed.map_or(Ok(None), |value| self.convert(Given::Value(value)))
             }
             Given::Text(text) => self.of_text(&text),
@@ -425,7 +432,10 @@ impl<'r> Rule<'r> {
             Type::List => match value.as_table().map(unwrapped).transpose()? {
                 // A script writes an empty list as `{}`, but in a request that is an object.
                 Some(table)
-                    if table.is_empty() && !super::json_origins::is_decoded(self.host, &table)? =>
+                    if table.is_empty()
+                        && !crate::script::functions::json_origins::is_decoded(
+                            self.host, &table,
+                        )? =>
                 {
                     true
                 }

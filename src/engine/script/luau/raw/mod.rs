@@ -26,7 +26,7 @@ pub(in crate::script) use self::wrappers::{
 use super::fallible::lifting_memory_limit;
 
 /// The stack of a protected call, or of a host function.
-pub(in crate::script) struct Stack<'l> {
+pub(crate) struct Stack<'l> {
     lua: &'l Lua,
     state: *mut ffi::lua_State,
     /// The number of slots above the top that are known to exist.
@@ -38,10 +38,10 @@ const RESERVED_SLOTS: c_int = 16;
 
 /// A position on the stack, from 1.
 #[derive(Clone, Copy)]
-pub(in crate::script) struct Slot(c_int);
+pub(crate) struct Slot(c_int);
 
 /// The first three arguments of [`with_stack`].
-pub(in crate::script) const FIRST: Slot = Slot(1);
+pub(crate) const FIRST: Slot = Slot(1);
 pub(in crate::script) const SECOND: Slot = Slot(2);
 pub(in crate::script) const THIRD: Slot = Slot(3);
 
@@ -62,12 +62,12 @@ pub(in crate::script) enum Peeked<'s> {
 
 /// The progress of an iteration over a table.
 #[derive(Default)]
-pub(in crate::script) struct Cursor(pub(super) c_int);
+pub(crate) struct Cursor(pub(super) c_int);
 
 /// Runs `work` on a stack that holds the arguments. Returns its result, and the value that it has left on top.
 ///
 /// The call stack has one more frame meanwhile, so `work` must not make errors that name a script's line.
-pub(in crate::script) fn with_stack<T, R: FromLuaMulti>(
+pub(crate) fn with_stack<T, R: FromLuaMulti>(
     lua: &Lua,
     arguments: impl IntoLuaMulti,
     work: impl FnOnce(&mut Stack<'_>) -> mlua::Result<T>,
@@ -160,7 +160,7 @@ unsafe fn string_at<'s>(state: *mut ffi::lua_State, index: c_int) -> &'s [u8] {
 }
 
 /// The results of a host function, which must return them at once.
-pub(in crate::script) struct Results(Location);
+pub(crate) struct Results(Location);
 
 enum Location {
     /// The values above the first slot, up to the second.
@@ -172,7 +172,7 @@ enum Location {
 ///
 /// Small values are made directly on the function's own stack, with neither a protected call nor references. So `work` must
 /// not cause a Lua error, as by writing to a frozen table: that would end the process.
-pub(in crate::script) fn results(
+pub(crate) fn results(
     lua: &Lua,
     bytes: usize,
     work: impl FnOnce(&mut Stack<'_>) -> mlua::Result<()>,
@@ -312,12 +312,12 @@ impl Stack<'_> {
         self.kind(slot) == ffi::LUA_TTABLE
     }
 
-    pub(in crate::script) fn is_function(&self, slot: Slot) -> bool {
+    pub(crate) fn is_function(&self, slot: Slot) -> bool {
         self.kind(slot) == ffi::LUA_TFUNCTION
     }
 
     /// The bytes of a string; `None` for any other value.
-    pub(in crate::script) fn text(&self, slot: Slot) -> Option<&[u8]> {
+    pub(crate) fn text(&self, slot: Slot) -> Option<&[u8]> {
         (self.kind(slot) == ffi::LUA_TSTRING).then(|| unsafe { string_at(self.state, slot.0) })
     }
 
@@ -336,7 +336,7 @@ impl Stack<'_> {
     }
 
     /// Copies a value out of the stack. That is cheap only for nil, booleans and numbers.
-    pub(in crate::script) fn value(&mut self, slot: Slot) -> mlua::Result<Value> {
+    pub(crate) fn value(&mut self, slot: Slot) -> mlua::Result<Value> {
         if let Peeked::Number(number) = self.peek(slot)
             && f64::from(number as i32).to_bits() == number.to_bits()
         {
@@ -348,7 +348,7 @@ impl Stack<'_> {
     }
 
     /// Removes the value in a slot, and all above it.
-    pub(in crate::script) fn remove_from(&mut self, slot: Slot) {
+    pub(crate) fn remove_from(&mut self, slot: Slot) {
         unsafe { ffi::lua_settop(self.state, self.index(slot) - 1) }
     }
 
@@ -357,7 +357,7 @@ impl Stack<'_> {
         unsafe { ffi::lua_settop(self.state, slot.0.min(self.top().0)) }
     }
 
-    pub(in crate::script) fn push(&mut self, value: &Value) -> mlua::Result<()> {
+    pub(crate) fn push(&mut self, value: &Value) -> mlua::Result<()> {
         self.push_reference(value).map(drop)
     }
 
@@ -374,7 +374,7 @@ impl Stack<'_> {
         unsafe { ffi::lua_pushvalue(self.state, self.index(slot)) }
     }
 
-    pub(in crate::script) fn push_text(&mut self, text: impl AsRef<[u8]>) {
+    pub(crate) fn push_text(&mut self, text: impl AsRef<[u8]>) {
         let text = text.as_ref();
         self.reserve(1);
         unsafe { ffi::lua_pushlstring_(self.state, text.as_ptr().cast(), text.len()) }
@@ -384,14 +384,14 @@ impl Stack<'_> {
     ///
     /// It has no room for fields: that would change the order of `pairs`, and so the text of `kvdb.json.encode`, which
     /// scripts may have hashed or signed.
-    pub(in crate::script) fn push_table(&mut self, items: u16) -> Slot {
+    pub(crate) fn push_table(&mut self, items: u16) -> Slot {
         self.reserve(1);
         unsafe { ffi::lua_createtable(self.state, items.into(), 0) };
         self.top()
     }
 
     /// Pushes a new table with room for fields, so that it need not grow while they are set.
-    pub(in crate::script) fn push_record(&mut self, fields: usize) -> Slot {
+    pub(crate) fn push_record(&mut self, fields: usize) -> Slot {
         let fields = u16::try_from(fields).unwrap_or(u16::MAX);
         self.reserve(1);
         unsafe { ffi::lua_createtable(self.state, 0, fields.into()) };
@@ -422,31 +422,31 @@ impl Stack<'_> {
     }
 
     /// Pops a value and, below it, a key, and stores them in a table.
-    pub(in crate::script) fn pop_field(&mut self, table: Slot) {
+    pub(crate) fn pop_field(&mut self, table: Slot) {
         unsafe { ffi::lua_rawset(self.state, self.target(table, 2)) }
     }
 
     /// Pops a value, and appends it to a table.
-    pub(in crate::script) fn pop_item(&mut self, table: Slot) {
+    pub(crate) fn pop_item(&mut self, table: Slot) {
         let table = self.target(table, 1);
         unsafe { ffi::lua_rawseti_(self.state, table, ffi::lua_objlen_(self.state, table) + 1) }
     }
 
     /// Sets a field to a string.
-    pub(in crate::script) fn set_text(&mut self, table: Slot, name: &str, text: impl AsRef<[u8]>) {
+    pub(crate) fn set_text(&mut self, table: Slot, name: &str, text: impl AsRef<[u8]>) {
         self.push_text(name);
         self.push_text(text);
         self.pop_field(table);
     }
 
     /// Sets a field to a number.
-    pub(in crate::script) fn set_number(&mut self, table: Slot, name: &str, number: u64) {
+    pub(crate) fn set_number(&mut self, table: Slot, name: &str, number: u64) {
         self.push_text(name);
         self.push_number(number as f64);
         self.pop_field(table);
     }
 
-    pub(in crate::script) fn set_metatable(&mut self, table: Slot, metatable: Slot) {
+    pub(crate) fn set_metatable(&mut self, table: Slot, metatable: Slot) {
         self.push_copy(metatable);
         self.pop_metatable(table);
     }
@@ -509,11 +509,7 @@ impl Stack<'_> {
     }
 
     /// Pushes the next key and value of a table, in the order of `pairs`. Returns `None` at the end.
-    pub(in crate::script) fn push_next(
-        &mut self,
-        table: Slot,
-        cursor: &mut Cursor,
-    ) -> Option<(Slot, Slot)> {
+    pub(crate) fn push_next(&mut self, table: Slot, cursor: &mut Cursor) -> Option<(Slot, Slot)> {
         self.reserve(2);
         let next = unsafe { ffi::lua_rawiter(self.state, self.table(table), cursor.0) };
         (next >= 0).then(|| {

@@ -2,10 +2,10 @@
 
 use std::ffi::c_int;
 
-use kvdb_core::kv::number::EXACT_MAX;
 use mlua::{Function, IntoLuaMulti, LightUserData, Lua, Table, ffi};
 
 use super::text_at;
+use crate::values::number::EXACT_MAX;
 
 /// Wraps a function of the standard library. If its first argument has this metatable, `hook` is called with that first.
 ///

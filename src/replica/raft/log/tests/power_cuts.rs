@@ -4,10 +4,10 @@ use fastrand::Rng;
 use futures::FutureExt;
 use kvdb_rows::mutant::{Mutant, PLANTED};
 
-use super::super::lossy_disk::LossyDisk;
-use super::super::shared::Step;
-use super::super::writer::Writer;
 use super::*;
+use crate::raft::log::lossy_disk::LossyDisk;
+use crate::raft::log::shared::Step;
+use crate::raft::log::writer::Writer;
 
 /// The vote's term, the purged entry, and the entries after it.
 type Model = (u64, Option<u64>, Vec<Entry>);

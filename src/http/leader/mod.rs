@@ -1,5 +1,0 @@
-//! Passes writes to the leader, by redirecting or forwarding them.
-
-pub(super) mod forward;
-pub(super) mod redirect;
-pub(super) mod route;
