@@ -20,6 +20,8 @@ IDLE_SHARE = 0.03
 IDLE_STEPS = 4
 BUSY_SECONDS = 600
 WRITES_PER_SECOND = 100
+# jemalloc takes this long to return freed memory to the system.
+DECAY_SECONDS = 10
 
 
 @dataclass(frozen=True)
@@ -102,8 +104,12 @@ def writing(system: System, latencies: list[float]) -> Iterator[None]:
 @contextmanager
 def measuring(label: str, system: System, has_writer: bool, results: list[Result], items: int) -> Iterator[None]:
     """Measures its body, and appends the result."""
-    _, servers = wait_until_idle(system.pids)
     nodes = system.pids if isinstance(system, Kvdb) else []
+    if nodes:
+        # Otherwise the peak of a quick command would include memory that its preparation has freed.
+        wait_until_idle(nodes)
+        time.sleep(DECAY_SECONDS)
+    _, servers = wait_until_idle(system.pids)
     for pid in nodes:
         # This resets the peak to the current size.
         Path(f"/proc/{pid}/clear_refs").write_text("5")

@@ -9,7 +9,7 @@ use super::coordination::coordinated::LOCK;
 use crate::features::coordination::coordinated::Coordinated;
 use crate::features::indexes::Catalog;
 use crate::features::indexes::rank_cache::RankCache;
-use crate::features::triggers::Change;
+use crate::features::triggers::definition::Change;
 use crate::values::size::Size;
 
 /// The catalog of indexes and triggers, after it was first read. Most buckets have none.

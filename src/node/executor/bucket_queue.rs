@@ -262,8 +262,7 @@ impl BucketQueue {
     /// A queue with a command in flight may be left for that command's outcome to schedule.
     pub(super) fn resume(&self, run: u64, is_distant: bool) -> bool {
         let mut inner = self.inner.lock();
-        let waits = !inner.in_flight.is_empty()
-            && disk_rules::waits_for_commit(is_distant, inner.loading.len());
+        let waits = !inner.in_flight.is_empty() && disk_rules::waits_for_commit(is_distant);
         let position = inner.loading.iter().position(|waiting| waiting.run == run);
         if let Some(queued) = position.and_then(|position| inner.loading.remove(position)) {
             let first = &mut inner.waiting.singles.first;

@@ -401,16 +401,3 @@ fn a_request_that_returns_from_the_disk_gets_its_turn_at_once_or_with_the_next_o
         }
     }
 }
-
-/// Otherwise a bucket with slow syncs could load only so many requests during each commit.
-#[test]
-fn a_request_that_frees_the_last_place_for_loading_does_not_wait_for_an_outcome() {
-    let (queue, _responses) = in_flight(1);
-    let (mut calls, _loaded): (VecDeque<_>, Vec<_>) = (0..LOADING_MAX).map(|_| queued()).unzip();
-    queue.enqueue_many(&mut calls);
-    for _ in 0..LOADING_MAX {
-        queue.suspend(next(&queue).0, 1);
-    }
-    assert_eq!(queue.end_turn(), NOTHING);
-    assert!(queue.resume(2, false));
-}

@@ -16,10 +16,10 @@ use kvdb_rows::error::{Error, LeaseConflict, Result};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::endpoints::ENDPOINTS;
 use super::handlers::{admit, patience};
 use crate::features::coordination::waiter::{Awaited, Waiter};
 use crate::http::dispatch::dispatch;
-use crate::http::endpoints::Route;
 use crate::http::endpoints::model::{Endpoint, Waits};
 use crate::http::frontend::state::ServerState;
 use crate::http::request::body::RequestBody;
@@ -248,8 +248,10 @@ async fn send(server: &Arc<ServerState>, head: &RequestHead, action: &str, token
     head.path = format!("{}{action}", head.path.trim_end_matches(|c| c != '/'));
     head.headers.remove(paths::IDEMPOTENCY_KEY);
     head.headers.remove(paths::IDEMPOTENCY_TTL);
-    let route = Route::of(&mut head)?;
-    let endpoint = route.select(&head).ok_or_else(|| route.reject(&head.method))?;
+    let path = format!("/locks/{{name}}/{action}");
+    let endpoint = ENDPOINTS.iter().find(|endpoint| endpoint.path.ends_with(&path));
+    let endpoint =
+        endpoint.ok_or_else(|| Error::Internal(format!("no endpoint ends in {path}")))?;
     let mut body =
         RequestBody::new(&head, Body::empty(), Encoding::Plain, Arc::clone(&server.admission));
     dispatch(server, &head, &mut body, endpoint).await
