@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 
 use super::decoded::decode;
 use super::duplicates::{Duplicates, Repeats};
-use super::rows::{Expiry, Format, Layout, Row, Sink, excerpt};
+use super::rows::{Expiry, Format, Layout, RECORD_BYTES_MAX, Row, Sink, excerpt};
 use super::template::describe_mistyped;
 use super::{csv, json};
 use crate::cli::terminal::error::CliError;
@@ -25,8 +25,6 @@ const BATCH_ROWS_MAX: usize = BATCH_OPERATIONS_MAX / 2;
 const BATCH_BYTES: usize = 1 << 20;
 /// The bytes in which the format and the header are looked for.
 const OPENING_BYTES: u64 = 256 << 10;
-/// A record of JSON that crosses the end of this buffer takes a slower path.
-const JSON_BUFFER_BYTES: usize = 1 << 20;
 
 pub(super) struct Input {
     name: String,
@@ -189,10 +187,7 @@ pub(super) fn parse(file: File, layout: &Layout, sink: &mut dyn Sink) -> Result<
         Format::Etcd | Format::Consul | Format::Cloudflare if has_fields => {
             Err("this format has fixed fields: none can be chosen".to_owned())
         }
-        format => {
-            let text = BufReader::with_capacity(JSON_BUFFER_BYTES, opening.chain(text));
-            json::parse(text, format, layout, sink)
-        }
+        format => json::parse(opening.chain(text), RECORD_BYTES_MAX, format, layout, sink),
     }
 }
 

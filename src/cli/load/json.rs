@@ -1,7 +1,7 @@
 //! Reads JSON, JSON lines and the exports of other stores, one record at a time.
 
 use std::fmt;
-use std::io::{BufRead, Read};
+use std::io::Read;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -27,13 +27,15 @@ pub(super) fn guess(opening: &[u8]) -> Option<Format> {
     })
 }
 
+/// Parses a text, of which it holds at most `buffer_bytes` at a time.
 pub(super) fn parse(
-    mut text: impl BufRead,
+    mut text: impl Read,
+    buffer_bytes: usize,
     format: Format,
     layout: &Layout,
     sink: &mut dyn Sink,
 ) -> Result<()> {
-    let source = Source::new(&mut text);
+    let source = Source::new(&mut text, buffer_bytes);
     let mut deserializer = serde_json::Deserializer::from_reader(&source);
     let mut parser =
         Parser { format, layout, sink, source: &source, problem: None, has_values: None, count: 0 };
@@ -154,6 +156,7 @@ fn first<'r, T: Deserialize<'r>>(
 
 impl Parser<'_, '_> {
     fn lines(&mut self) -> serde_json::Result<()> {
+        self.take_buffered::<serde_json::Error>(b"")?;
         for record in
             serde_json::Deserializer::from_reader(self.source).into_iter::<Box<RawValue>>()
         {
@@ -163,24 +166,25 @@ impl Parser<'_, '_> {
         Ok(())
     }
 
-    /// Takes the well-formed records that the buffer has next, each after a separator. Call it after the stream has read a record.
+    /// Takes the well-formed records that come next, each after a separator. The stream must be between two records.
     fn take_buffered<E: de::Error>(&mut self, separator: &[u8]) -> std::result::Result<(), E> {
         let (source, format) = (self.source, self.format);
-        let mut text = source.text.borrow_mut();
-        let buffer = text.fill_buf().map_err(|error| self.stop::<E>(error.to_string()))?;
-        let (mut rest, size) = (buffer, buffer.len());
-        while let Some(start) = after_whitespace(rest).strip_prefix(separator).map(after_whitespace)
-            && let Ok((parsed, length)) = Parsed::first(format, start)
-            && let Some(Ok(record)) = start.get(..length).map(str::from_utf8)
-        {
-            let (taken, following) = rest.split_at(rest.len() - start.len() + length);
-            source.skip(taken);
-            self.take(None, record, Some(parsed))?;
-            rest = following;
+        let mut buffer = source.buffer.borrow_mut();
+        loop {
+            let unread = buffer.unread();
+            if let Some(start) =
+                after_whitespace(unread).strip_prefix(separator).map(after_whitespace)
+                && let Ok((parsed, length)) = Parsed::first(format, start)
+                && let Some(Ok(record)) = start.get(..length).map(str::from_utf8)
+            {
+                let taken = unread.len() - start.len() + length;
+                source.skip(unread.split_at(taken).0);
+                self.take(None, record, Some(parsed))?;
+                buffer.consume(taken);
+            } else if !buffer.extend() {
+                return Ok(());
+            }
         }
-        let taken = size - rest.len();
-        text.consume(taken);
-        Ok(())
     }
 
     /// Takes an element of an array, or a member of an object, which may be parsed already.

@@ -1,11 +1,10 @@
 //! The text of a JSON file, which two parsers share.
 //!
 //! A stream of `serde_json` reads byte by byte, and can only return a record as text, which must then be parsed again. So records
-//! are parsed in the buffer where they lie, and skipped. The stream reads the rest: the surroundings, a record that crosses the
-//! end of the buffer, and anything malformed.
+//! are parsed in a buffer, and skipped. The stream reads the rest: their surroundings, an array's first record, and anything malformed.
 
 use std::cell::{Cell, RefCell};
-use std::io::{self, BufRead, Read};
+use std::io::{self, Read};
 
 use super::rows::RECORD_BYTES_MAX;
 
@@ -30,8 +29,51 @@ impl Position {
     }
 }
 
+/// The bytes that the buffer reads at once, unless a record is longer.
+const PIECE_BYTES: usize = 1 << 20;
+
+/// The text that was read ahead.
+pub(super) struct Buffer<'t> {
+    text: &'t mut dyn Read,
+    bytes: Vec<u8>,
+    consumed: usize,
+    bytes_max: usize,
+    /// An error waits until the text before it is parsed, which may have an earlier mistake.
+    error: Option<io::Error>,
+}
+
+impl Buffer<'_> {
+    pub(super) fn unread(&self) -> &[u8] {
+        self.bytes.get(self.consumed..).unwrap_or_default()
+    }
+
+    pub(super) fn consume(&mut self, bytes: usize) {
+        self.consumed += bytes;
+    }
+
+    /// Reads further, and returns true if that has added anything. Doubling keeps the attempts at a long record few.
+    pub(super) fn extend(&mut self) -> bool {
+        self.bytes.drain(..std::mem::take(&mut self.consumed));
+        let held = self.bytes.len();
+        if self.error.is_none() {
+            let wanted = held.max(PIECE_BYTES).min(self.bytes_max - held);
+            self.error = (&mut self.text).take(wanted as u64).read_to_end(&mut self.bytes).err();
+        }
+        self.bytes.len() > held
+    }
+}
+
+impl Read for Buffer<'_> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        if self.unread().is_empty() && !self.extend() {
+            return self.error.take().map_or(Ok(0), Err);
+        }
+        self.unread().read(out).inspect(|read| self.consume(*read))
+    }
+}
+
 pub(super) struct Source<'t> {
-    pub(super) text: RefCell<&'t mut dyn BufRead>,
+    pub(super) buffer: RefCell<Buffer<'t>>,
     /// The stream's position in the bytes that it has read.
     streamed: Cell<Position>,
     /// That position at the last skipped record, and the position in the file after the record.
@@ -43,9 +85,10 @@ pub(super) struct Source<'t> {
 }
 
 impl<'t> Source<'t> {
-    pub(super) fn new(text: &'t mut dyn BufRead) -> Self {
+    pub(super) fn new(text: &'t mut dyn Read, bytes_max: usize) -> Self {
+        let buffer = Buffer { text, bytes: Vec::new(), consumed: 0, bytes_max, error: None };
         Source {
-            text: RefCell::new(text),
+            buffer: RefCell::new(buffer),
             streamed: Cell::new(Position::START),
             resumed: Cell::new((Position::START, Position::START)),
             record_bytes: Cell::new(0),
@@ -88,7 +131,7 @@ impl<'t> Source<'t> {
 
 impl Read for &Source<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let read = self.text.borrow_mut().read(buffer)?;
+        let read = self.buffer.borrow_mut().read(buffer)?;
         self.streamed.update(|position| position.after(buffer.get(..read).unwrap_or_default()));
         self.record_bytes.update(|bytes| if self.is_skipping.get() { 0 } else { bytes + read });
         match self.record_bytes.get() > RECORD_BYTES_MAX {

@@ -1,6 +1,6 @@
 //! Files as they are published. A comment names the report against another product that suggested a case.
 
-use std::io::{BufReader, Seek, Write};
+use std::io::{Seek, Write};
 
 use clap::Parser;
 
@@ -125,8 +125,8 @@ fn a_rejection_names_the_remedy() {
 fn json_gives_the_same_rows_and_errors_with_any_buffer() {
     let read = |format: &str, text: &[u8], buffer| {
         let options = Options::try_parse_from(["load", "--format", format]).unwrap();
-        let (text, mut lines) = (BufReader::with_capacity(buffer, text), Lines(Vec::new()));
-        let result = json::parse(text, options.layout.format.unwrap(), &options.layout, &mut lines);
+        let (format, mut lines) = (options.layout.format.unwrap(), Lines(Vec::new()));
+        let result = json::parse(text, buffer, format, &options.layout, &mut lines);
         (lines.0, result)
     };
     let records = [r#"{"key":"a","value":1}"#, "[\"é\",\n[2]]", r#" {"value":"]", "key":3}"#];
