@@ -73,7 +73,10 @@ def commands_cpu_time() -> float:
 
 
 def peak_memory(pid: int) -> int:
-    return 1024 * int(Path(f"/proc/{pid}/status").read_text().partition("VmHWM:")[2].split()[0])
+    """Leaves out the pages of the program's files, whose size depends on how it was linked."""
+    status = Path(f"/proc/{pid}/status").read_text()
+    peak, files = (int(status.partition(name)[2].split()[0]) for name in ("VmHWM:", "RssFile:"))
+    return 1024 * (peak - files)
 
 
 @contextmanager
