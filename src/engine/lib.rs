@@ -16,6 +16,7 @@ pub mod outbound;
 pub mod secrets;
 
 pub mod operations;
+pub mod reads;
 
 pub mod api;
 

@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize, Serializer};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
-pub use super::dry_run::{DryRun, DryRunCost, DryRunTotals};
 use super::error::Applied;
 use super::types::ErrorDetail;
 use crate::values::json::value_fields;

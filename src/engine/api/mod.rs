@@ -32,7 +32,8 @@ pub mod tree;
 pub mod types;
 pub mod usage;
 
-pub use data::{BatchResponse, DryRun, DryRunCost, DryRunTotals, Headers, KeyValue, text_fields};
+pub use data::{BatchResponse, Headers, KeyValue, text_fields};
+pub use dry_run::{DryRun, DryRunCost, DryRunTotals};
 pub use error::{Applied, ErrorCode};
 pub use health::{Health, HealthReason, WarningKind};
 pub use reason::ErrorReason;

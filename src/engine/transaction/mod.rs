@@ -21,8 +21,6 @@ mod keys;
 pub(crate) mod merge;
 pub mod overlay;
 mod proposed_rows;
-pub mod read_log;
-pub mod read_set;
 mod scanned;
 mod settings;
 
@@ -152,7 +150,7 @@ impl Transaction {
     }
 
     /// Reads through a wrapper of the view from now on, including the rows that were kept from earlier reads.
-    pub(super) fn replace_view(&mut self, view: SharedView) {
+    pub(crate) fn replace_view(&mut self, view: SharedView) {
         self.view = view;
         self.policy = None;
         self.scanned = None;

@@ -205,8 +205,8 @@ impl Drop for Dependent {
 
 #[cfg(test)]
 mod tests {
+    use kvdb_engine::reads::read_set::Recorder;
     use kvdb_engine::transaction::overlay::Overlay;
-    use kvdb_engine::transaction::read_set::Recorder;
     use kvdb_engine::transaction::{ListRange, Transaction};
     use kvdb_rows::kv::memory::MemoryStore;
     use kvdb_rows::kv::{Key, Row, Table, Write};

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvdb_engine::reads::read_set::Recorder;
 use kvdb_engine::transaction;
 use kvdb_engine::transaction::Transaction;
-use kvdb_engine::transaction::read_set::Recorder;
 use kvdb_node::bucket_shares::PerBucket;
 use kvdb_node::config::Task;
 use kvdb_node::database::Database;
