@@ -99,7 +99,7 @@ build_previous() {
         say "tests that need release $previous will be skipped: this clone lacks commit $commit (git fetch --unshallow)"
         return
     fi
-    say "building release $previous once (on 2 cores, 3 to 6 minutes for tests, and 20 to 50 for benchmarks)"
+    say "building release $previous once (on 2 cores, 5 to 10 minutes for tests, and 20 to 50 for benchmarks)"
     rm -rf "$work"
     mkdir -p "$work"
     git archive "$commit" | tar -x -C "$work"

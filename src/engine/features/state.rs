@@ -3,10 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
-use kvdb_rows::kv::{Row, Table};
+use kvdb_rows::kv::{Row, ScriptName, Table};
 
-use super::coordination::coordinated::LOCK;
-use crate::features::coordination::coordinated::Coordinated;
+use crate::features::coordination::coordinated::{Coordinated, LOCK};
 use crate::features::indexes::Catalog;
 use crate::features::indexes::rank_cache::RankCache;
 use crate::features::triggers::definition::Change;
@@ -52,7 +51,7 @@ pub struct TriggerContext {
     /// The name of the client that has made them.
     pub caller: Option<String>,
     /// The script that it has called.
-    pub script: Option<kvdb_rows::kv::ScriptName>,
+    pub script: Option<ScriptName>,
     /// The number of the change that the script is at, from 1; 0 outside of its loop.
     pub position: AtomicUsize,
 }

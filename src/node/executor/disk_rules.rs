@@ -17,15 +17,15 @@ pub(super) fn reads_in_place(speed: DiskSpeed, is_alone: impl FnOnce() -> bool) 
     speed == DiskSpeed::Fast && is_alone()
 }
 
-/// The lines of a batch that are prefetched when one has missed. One batch of misses loses 22% on a slow disk with
-/// the smaller number. On a fast disk, one in which every fiftieth line misses loses 5% with the larger.
+/// The lines of a batch that are prefetched when one has missed. A batch of misses loses 22% on a slow disk with the smaller number.
+/// On a fast disk, one in which every fiftieth line misses loses 5% with the larger.
 pub(super) fn prefetched_lines(speed: DiskSpeed) -> usize {
     if speed == DiskSpeed::Slow { LOADING_MAX } else { THREADS }
 }
 
 /// The CPU time of a script on a thread of the disk pool, in milliseconds. Those threads are many, and must not take all cores.
-/// Scripts that compute for some milliseconds between their reads lose 36% on a slow disk with the shorter time. A fast disk gains them
-/// little, and reads of keys beside sixteen long scripts lose GAIN with the longer time.
+/// Scripts that compute for some milliseconds between their reads lose 36% on a slow disk with the shorter time. On a fast disk, the
+/// shorter time changes no rate measurably. It only bounds the wait of a key's read behind long scripts.
 pub(super) fn script_time_ms(speed: DiskSpeed) -> u64 {
     if speed == DiskSpeed::Slow { 50 } else { 1 }
 }

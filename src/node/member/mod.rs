@@ -63,7 +63,7 @@ use crate::copies::Backups;
 use crate::database::{Database, Leader, NodeContext};
 use crate::watch::Watches;
 
-/// What the features of the server add to a node's status and health.
+/// The facts that the server's features add to a node's status and health.
 pub trait FeatureStatus: Send + Sync {
     /// The scheduled jobs that have no attempt left, in all buckets.
     fn failed_jobs(&self) -> u64;
