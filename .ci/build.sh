@@ -39,27 +39,27 @@ find_profdata() {
 # Makes the profile for PGO if the sources have changed: three nodes of a build with counters get each kind of load.
 # usage: train LLVM_PROFDATA PROFILE
 train() (
-    profdata=$1 profile=$2 target=${2%/*}
-    mkdir -p "$target"
-    exec 9>"$target/lock"
+    profdata=$1 profile=$2 counting=${2%/*}
+    mkdir -p "$counting"
+    exec 9>"$counting/lock"
     flock 9
-    [ -e "$target/release/kvdb" ] || say "building KVdb once with counters (about 15 minutes on 2 cores)"
+    [ -e "$counting/release/kvdb" ] || say "building KVdb once with counters (about 15 minutes on 2 cores)"
     # The libraries already contain their counters, so the link only removes dead code. `cargo rustc` could pass these flags,
     # but selects other features. Other features, like another cargo profile, rename the functions, which lose their counts.
-    cat >"$target/quick-link" <<'END'
+    cat >"$counting/quick-link" <<'END'
 #!/bin/sh
 case " $* " in *' --crate-name kvdb '*' --crate-type bin '*) exec "$@" -Cno-prepopulate-passes -Cpasses=globaldce ;; esac
 exec "$@"
 END
-    chmod +x "$target/quick-link"
-    RUSTC_WRAPPER=$target/quick-link RUSTFLAGS="-Cprofile-generate=$target/counts -Cdebuginfo=0" build_outside --release 9>&-
-    [ ! "$profile" -nt "$target/release/kvdb" ] || return 0
+    chmod +x "$counting/quick-link"
+    target=$counting RUSTC_WRAPPER=$counting/quick-link RUSTFLAGS="-Cprofile-generate=$counting/counts -Cdebuginfo=0" build_outside --release 9>&-
+    [ ! "$profile" -nt "$counting/release/kvdb" ] || return 0
     # Build scripts have counted, too.
-    rm -rf "$target/counts"
+    rm -rf "$counting/counts"
     for tls in 0 1; do
-        KVDB_BIN=$target/release/kvdb TLS=$tls deploy/cluster.sh load >&2 9>&-
+        KVDB_BIN=$counting/release/kvdb TLS=$tls deploy/cluster.sh load >&2 9>&-
     done
-    "$profdata" merge -o "$profile.new" "$target"/counts/*.profraw
+    "$profdata" merge -o "$profile.new" "$counting"/counts/*.profraw
     mv "$profile.new" "$profile"
 )
 

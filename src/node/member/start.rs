@@ -10,6 +10,7 @@ use kvdb_engine::operations::hosts::HostName;
 use kvdb_engine::script::suspension::password::HashCost;
 use kvdb_replica::peer::{Connector, PeerClient, listen};
 use kvdb_replica::storage::DataDir;
+use kvdb_replica::tls::Keys;
 use kvdb_rows::error::Result;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -122,14 +123,19 @@ impl Node {
             handover: Mutex::new(None),
             compaction: watch::Sender::new(None),
         }));
-        let routes = node.database().raft().routes().merge(peer_api::routes(node.clone()));
+        node.open(config, tls, environment.is_alone).await.map(|()| node)
+    }
+
+    /// Lets peers in, and starts the tasks.
+    async fn open(&self, config: &Config, tls: Option<Arc<Keys>>, is_alone: bool) -> Result<()> {
+        let routes = self.database().raft().routes().merge(peer_api::routes(self.clone()));
         // Before peers can poll this node, which would seem to lack the option.
-        backup::start(&node, config)?;
-        if !environment.is_alone {
+        backup::start(self, config)?;
+        if !is_alone {
             listen(&config.peer_listen, routes, tls).await?;
         }
-        node.start_tasks(config);
-        Ok(node)
+        self.start_tasks(config);
+        Ok(())
     }
 
     fn start_tasks(&self, config: &Config) {

@@ -30,8 +30,8 @@ const NUMBER: &str = "tostring(math.random(2^50))";
 fn the_list_has_every_function_that_draws_a_random_value() {
     let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut found = Vec::new();
-    for entry in walkdir::WalkDir::new(&root).into_iter().map(|entry| entry.unwrap()) {
-        let file = entry.path().strip_prefix(&root).unwrap().to_str().unwrap();
+    for entry in walkdir::WalkDir::new(root).into_iter().map(|entry| entry.unwrap()) {
+        let file = entry.path().strip_prefix(root).unwrap().to_str().unwrap();
         let draws: &[&str] = match file.rsplit('.').next() {
             _ if entry.file_type().is_dir()
                 || file.contains("tests")

@@ -71,12 +71,8 @@ async fn relay(
         return Err(moved);
     }
     let request = request_of(server, head)?;
-    let slot = head
-        .origin
-        .connection
-        .as_ref()
-        .map(|connection| connection.open_another(bucket))
-        .transpose()?;
+    let connection = head.origin.connection.as_ref();
+    let slot = connection.map(|connection| connection.open_another(bucket)).transpose()?;
     let node = server.node.clone();
     let mut stopping = async move { node.stopping().await }.boxed();
     let sending = server.features.relay.send(

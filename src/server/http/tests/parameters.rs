@@ -1,10 +1,15 @@
 //! Crosses every endpoint with every parameter: it is honoured, rejected or harmless.
 
+use std::collections::BTreeSet;
+
 use futures::StreamExt;
-use kvdb_engine::api::parameters::{ALL, Values};
+use kvdb_engine::api::parameters::Values;
+use kvdb_engine::features::all_parameters;
 
 use super::*;
-use crate::http::endpoints::model::Endpoint;
+use crate::features::moves::endpoints::METRIC;
+use crate::http::endpoints;
+use crate::http::endpoints::model::{Endpoint, Runs};
 use crate::http::request::names::Others;
 
 const OWNER: (&str, &str) = ("authorization", "Bearer s");
@@ -83,7 +88,7 @@ fn is_harmless(endpoint: &str, name: &str) -> bool {
 fn probe(endpoint: &str, name: &str) -> &'static str {
     match (
         name,
-        ALL.iter().find(|parameter| parameter.name == name).map(|parameter| parameter.values),
+        all_parameters().find(|parameter| parameter.name == name).map(|parameter| parameter.values),
     ) {
         ("policy", _) if endpoint == "showPolicy" => "false",
         ("prefix" | "start" | "end", _) => "kb",
@@ -284,16 +289,15 @@ async fn cross(every: usize) {
         token: String::new(),
         leases: Default::default(),
     };
-    let known = ALL
-        .iter()
+    let known: Vec<_> = all_parameters()
         .filter(|parameter| parameter.place == "query")
         .map(|parameter| parameter.name)
-        .chain(INTENTS);
+        .chain(INTENTS)
+        .collect();
     let (mut wrong, mut cases) = (Vec::new(), 0);
     // A step of a move has a binary body, and no parameters.
-    let is_text =
-        |endpoint: &&Endpoint| endpoint.metric != crate::features::moves::endpoints::METRIC;
-    for endpoint in crate::http::endpoints::all().filter(is_text) {
+    let is_text = |endpoint: &&Endpoint| endpoint.metric != METRIC;
+    for endpoint in endpoints::all().filter(is_text) {
         let (plain, _) = fixture.observe(endpoint, "").await;
         assert!(
             plain.status < 300
@@ -303,13 +307,11 @@ async fn cross(every: usize) {
             endpoint.id
         );
         let untouched = masked(&fixture.export);
-        let siblings = crate::http::endpoints::all()
+        let siblings = endpoints::all()
             .filter(|sibling| sibling.path == endpoint.path && sibling.method == endpoint.method);
-        let selectors: Vec<_> = siblings
-            .flat_map(|sibling| sibling.selected_by)
-            .map(|parameter| parameter.name)
-            .collect();
-        for name in known.clone().chain(UNRELATED).collect::<std::collections::BTreeSet<_>>() {
+        let selectors = siblings.flat_map(|sibling| sibling.selected_by);
+        let selectors: Vec<_> = selectors.map(|parameter| parameter.name).collect();
+        for name in known.iter().copied().chain(UNRELATED).collect::<BTreeSet<_>>() {
             let is_selector = selectors.contains(&name);
             if is_selector
                 && (endpoint.selected_by.is_empty()
@@ -332,8 +334,8 @@ async fn cross(every: usize) {
             } else if endpoint.others == Others::Passed {
                 seen.body.contains(name) || (name == "dry_run" && is_rejected)
             } else if UNRELATED.contains(&name) {
-                let is_write = endpoint.method != http::Method::GET
-                    && endpoint.runs != crate::http::endpoints::model::Runs::Replica;
+                let is_write =
+                    endpoint.method != http::Method::GET && endpoint.runs != Runs::Replica;
                 if is_write && !ALWAYS_IGNORED.contains(&name) { is_rejected } else { is_ignored }
             } else {
                 is_rejected
