@@ -27,6 +27,7 @@ from typing import Any, NamedTuple
 ROOT = Path(__file__).resolve().parents[2]
 TABLE = re.compile(r"^(<!-- generated: (\S+) -->\n).*?^(?=<!-- end -->$)", re.MULTILINE | re.DOTALL)
 START_SECONDS = 60
+BUCKET = "/-/buckets/BUCKET/"
 
 
 class Route(NamedTuple):
@@ -132,14 +133,26 @@ def tables(binary: str) -> dict[str, str]:
     def with_roles(selected: Iterable[Route]) -> str:
         return table(["Request", "Roles", "Purpose"], ((r.request, r.roles or "None", r.purpose) for r in selected))
 
+    def without_roles(selected: Iterable[Route]) -> str:
+        return table(["Request", "Purpose"], ((route.request, route.purpose) for route in selected))
+
+    def of_bucket(*parts: str) -> list[Route]:
+        """Selects the routes that begin with `BUCKET` and one of `parts`. Their requests omit `BUCKET`."""
+        starts = tuple(BUCKET + part for part in parts)
+        return [r._replace(request=r.request.replace(BUCKET, "")) for r in every if r.path.startswith(starts)]
+
     public = [route for route in every if route.credential == "nothing"]
     admin = [route for route in every if route.credential.startswith("the admin key")]
     owner = [route for route in every if route.credential == "the secret key"]
     return {
-        "public-routes": table(["Request", "Purpose"], ((route.request, route.purpose) for route in public)),
+        "public-routes": without_roles(public),
         # Only the `kvdb` command speaks the format of moves.
         "admin-routes": with_roles(route for route in admin if not route.path.startswith("/-/moves/")),
         "script-routes": with_roles(route for route in owner if route.path.startswith("/BUCKET/scripts/")),
+        "app-routes": with_roles(of_bucket("app", "secrets/")),
+        "index-routes": without_roles(of_bucket("indexes/")),
+        "migration-routes": without_roles(of_bucket("migrations/")),
+        "job-routes": with_roles(of_bucket("jobs/", "runs", "scheduler")),
         "errors": table(["Status", "Code", "Retryable", "Applied", "Meaning"], errors()),
         "metrics": table(["Metric", "Meaning"], metrics()),
     }
