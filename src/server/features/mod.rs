@@ -102,7 +102,7 @@ impl ServerState {
         self: &'r Arc<Self>,
         head: &'r RequestHead,
         body: &'r mut RequestBody,
-        endpoint: &'r Endpoint,
+        endpoint: &'static Endpoint,
         waits: Waits,
     ) -> BoxFuture<'r, Outcome> {
         coordination::waiting::run(self, head, body, endpoint, waits).boxed()

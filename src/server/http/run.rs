@@ -29,7 +29,7 @@ const SERVER_TIMING: HeaderName = HeaderName::from_static("server-timing");
 pub(crate) async fn execute(
     server: &Arc<ServerState>,
     head: &RequestHead,
-    endpoint: Result<&Endpoint>,
+    endpoint: Result<&'static Endpoint>,
     body: &mut Body,
 ) -> Outcome {
     match &head.trace {
@@ -43,7 +43,7 @@ async fn trace(
     server: &Arc<ServerState>,
     head: &RequestHead,
     trace: &Trace,
-    endpoint: Result<&Endpoint>,
+    endpoint: Result<&'static Endpoint>,
     body: &mut Body,
 ) -> Outcome {
     let mut response = trace.clone().follow(run(server, head, endpoint, body)).await?;
@@ -66,7 +66,7 @@ async fn trace(
 async fn run(
     server: &Arc<ServerState>,
     head: &RequestHead,
-    endpoint: Result<&Endpoint>,
+    endpoint: Result<&'static Endpoint>,
     stream: &mut Body,
 ) -> Outcome {
     let encoding = endpoint

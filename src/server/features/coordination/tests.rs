@@ -104,12 +104,20 @@ async fn a_waiter_that_disconnects_does_not_block_the_line_for_its_ttl() {
             tokio::task::yield_now().await;
         }
     };
-    for key in ["", "retried"] {
-        tokio::select! {
-            reply = edge.coordinate("locks/n/acquire?ttl=999&wait=60", key, "") => panic!("{reply:?}"),
-            // The second request lets the first reach its wait.
-            () = async { until(2).await; edge.as_owner("PUT /b/k", "").await; } => {}
+    for (key, is_during_write) in [("", true), ("", false), ("retried", false)] {
+        let mut request = Box::pin(edge.coordinate("locks/n/acquire?ttl=999&wait=60", key, ""));
+        if is_during_write {
+            // The request starts its write, and never sees the response.
+            assert!(futures::poll!(&mut request).is_pending());
+            until(2).await;
+        } else {
+            tokio::select! {
+                reply = &mut request => panic!("{reply:?}"),
+                // The second request gives the first time to reach its wait.
+                () = async { until(2).await; edge.as_owner("PUT /b/k", "").await; } => {}
+            }
         }
+        drop(request);
         tokio::time::timeout(std::time::Duration::from_secs(10), until(1 + key.len().min(1)))
             .await
             .unwrap();

@@ -1,6 +1,7 @@
 //! Runs the writes that wait for a lock or a job. The receiving node waits on its own state, and sends the leader only short
 //! requests, so a wait outlasts a change of leader.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,7 +41,7 @@ pub(crate) async fn run(
     server: &Arc<ServerState>,
     head: &RequestHead,
     body: &mut RequestBody,
-    endpoint: &Endpoint,
+    endpoint: &'static Endpoint,
     waits: Waits,
 ) -> Outcome {
     let (start, wait) = (Instant::now(), patience(head)?);
@@ -55,11 +56,13 @@ pub(crate) async fn run(
         name: placeholder(&head.args.name)?,
         deadline: start + wait,
     };
+    if waits == Waits::Grant {
+        return request.acquire(body, endpoint).await;
+    }
     let response = dispatch(server, head, body, endpoint).await?;
     match (waits, response.status()) {
         (Waits::Job, StatusCode::NO_CONTENT) => request.take(response, body, endpoint).await,
         (Waits::Turn, StatusCode::OK) => request.await_turn(Placed::of(response).await?).await,
-        (Waits::Grant, StatusCode::OK) => request.await_grant(Placed::of(response).await?).await,
         _ => Ok(response),
     }
 }
@@ -147,12 +150,29 @@ impl Waiting<'_> {
         placed.respond()
     }
 
-    async fn await_grant(&self, placed: Placed) -> Outcome {
-        // With an idempotency key, a retry may continue at the place. Otherwise nobody else knows its token.
-        let is_private = !self.head.headers.contains_key(paths::IDEMPOTENCY_KEY);
-        let place =
-            is_private.then(|| (Arc::clone(self.server), self.head.clone(), placed.place.token));
-        let mut abandoned = Abandoned(place);
+    async fn acquire(&self, body: &mut RequestBody, endpoint: &'static Endpoint) -> Outcome {
+        let (server, head) = (Arc::clone(self.server), self.head.clone());
+        let mut lent = std::mem::replace(body, no_body(&server, &head));
+        // A task outlives a client that disconnects during the write, so it learns the token that must be released.
+        let joining = tokio::spawn(async move {
+            let write = dispatch(&server, &head, &mut lent, endpoint);
+            let outcome = match &head.trace {
+                Some(trace) => trace.clone().follow(write).await,
+                None => write.await,
+            };
+            let joined = guard_place(outcome, server, &head).await;
+            (joined, lent, head.passed_on)
+        });
+        let (joined, lent, passed_on) =
+            joining.await.map_err(|error| Error::Internal(format!("a lock's request: {error}")))?;
+        *body = lent;
+        if passed_on.get().is_some() {
+            _ = self.head.passed_on.set(());
+        }
+        let (placed, mut abandoned) = match joined {
+            ControlFlow::Continue(place) => place,
+            ControlFlow::Break(outcome) => return outcome,
+        };
         let outcome = self.keep_position(placed).await;
         abandoned.0.take_if(|_| outcome.is_ok());
         outcome
@@ -221,6 +241,26 @@ impl Waiting<'_> {
     }
 }
 
+/// Reads the place from the response to an `acquire`, and guards it. Breaks with any other outcome.
+async fn guard_place(
+    outcome: Outcome,
+    server: Arc<ServerState>,
+    head: &RequestHead,
+) -> ControlFlow<Outcome, (Placed, Abandoned)> {
+    let placed = match outcome {
+        Ok(response) if response.status() == StatusCode::OK => Placed::of(response).await,
+        other => return ControlFlow::Break(other),
+    };
+    let placed = match placed {
+        Ok(placed) => placed,
+        Err(error) => return ControlFlow::Break(Err(error.into())),
+    };
+    // With an idempotency key, a retry may continue at the place. Otherwise nobody else knows its token.
+    let is_private = !head.headers.contains_key(paths::IDEMPOTENCY_KEY);
+    let abandoned = Abandoned(is_private.then(|| (server, head.clone(), placed.place.token)));
+    ControlFlow::Continue((placed, abandoned))
+}
+
 /// Releases a place when its request ends without a response, so that it does not block the line until it expires.
 struct Abandoned(Option<(Arc<ServerState>, RequestHead, u64)>);
 
@@ -252,9 +292,11 @@ async fn send(server: &Arc<ServerState>, head: &RequestHead, action: &str, token
     let endpoint = ENDPOINTS.iter().find(|endpoint| endpoint.path.ends_with(&path));
     let endpoint =
         endpoint.ok_or_else(|| Error::Internal(format!("no endpoint ends in {path}")))?;
-    let mut body =
-        RequestBody::new(&head, Body::empty(), Encoding::Plain, Arc::clone(&server.admission));
-    dispatch(server, &head, &mut body, endpoint).await
+    dispatch(server, &head, &mut no_body(server, &head), endpoint).await
+}
+
+fn no_body(server: &ServerState, head: &RequestHead) -> RequestBody {
+    RequestBody::new(head, Body::empty(), Encoding::Plain, Arc::clone(&server.admission))
 }
 
 fn revision_of(response: &Response) -> u64 {
