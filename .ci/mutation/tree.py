@@ -12,7 +12,7 @@ from typing import Any
 
 from mutants import SWITCH, Mutant, read, weave
 
-CRATES = ("rows", "core", "engine", "replica", "node", "server")
+CRATES = ("rows", "engine", "replica", "node", "server")
 # The copy has its own target directory: cargo would take its crates for those of the checkout.
 BUILD = [
     *["cargo", "build", "--locked", "--keep-going", "--tests", "--message-format=json", "--profile=test"],
