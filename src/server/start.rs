@@ -101,8 +101,7 @@ impl Server {
     /// Tells clients what the node waits for. Otherwise its port would accept connections, and never respond.
     async fn explain_until<T>(&self, started: impl Future<Output = T>) -> Result<T> {
         let listener = TcpListener::from_std(SockRef::from(&self.listener).try_clone()?.into())?;
-        let waiting = Error::NoLeader(WAITING.to_owned());
-        let handler = move |request, origin| connections::reject(request, origin, waiting.clone());
+        let handler = connections::rejecting(Error::NoLeader(WAITING.to_owned()));
         // A graceful stop would close the queue of the shared socket, and wait for slow clients.
         let serving =
             connections::serve(listener, self.tls.clone(), 0, handler, std::future::pending());

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use kvdb_replica::raft::Leadership;
 use tokio::sync::watch::Receiver;
@@ -47,13 +48,14 @@ impl<C: Clone + Send + Sync + 'static> Runner<C> {
     /// Runs a task on the current runtime, from now until the node stops.
     pub fn spawn<S: Default + Send + 'static>(&self, task: Task, on: RunOn, round: Round<C, S>) {
         let (runner, mut stopping) = (self.clone(), self.stopping.clone());
-        tokio::spawn(async move {
+        // Boxed, so that tokio's code for a task is compiled once for all of them.
+        tokio::spawn(FutureExt::boxed(async move {
             tokio::select! {
                 biased;
                 _ = stopping.wait_for(|stopping| *stopping) => {}
                 () = runner.repeat(task, on, round) => {}
             }
-        });
+        }));
     }
 
     async fn repeat<S: Default>(mut self, task: Task, on: RunOn, round: Round<C, S>) {
@@ -81,7 +83,6 @@ impl<C: Clone + Send + Sync + 'static> Runner<C> {
 
 #[cfg(test)]
 mod tests {
-    use futures::FutureExt;
     use tokio::sync::watch::Sender;
 
     use super::*;

@@ -26,6 +26,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::response::Response;
+use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use http::header::CONNECTION;
@@ -147,7 +148,7 @@ pub(crate) async fn serve<A, F>(
     handler: A,
     shutdown: impl Future<Output = ()>,
 ) where
-    A: Fn(http::Request<Body>, Origin) -> F + Clone + Send + 'static,
+    A: Fn(http::Request<Body>, Origin) -> F + Clone + Send + Sync + 'static,
     F: Future<Output = Response> + Send + 'static,
 {
     serve_within(Limits::new(open_files_max(), watches_max), listener, tls, handler, shutdown)
@@ -161,7 +162,7 @@ async fn serve_within<A, F>(
     handler: A,
     shutdown: impl Future<Output = ()>,
 ) where
-    A: Fn(http::Request<Body>, Origin) -> F + Clone + Send + 'static,
+    A: Fn(http::Request<Body>, Origin) -> F + Clone + Send + Sync + 'static,
     F: Future<Output = Response> + Send + 'static,
 {
     // The runtime has chosen a number that a few hundred clients exceed.
@@ -190,10 +191,10 @@ async fn serve_within<A, F>(
         metrics::count_accept_error();
 
         let Ok(slot) = reserve.open() else { return };
-        let handler = move |request, origin| match is_monitoring(&request) {
+        let handler = rare(Arc::new(move |request, origin| match is_monitoring(&request) {
             true => handler(request, origin).map(with_close).boxed(),
             false => reject(request, origin, full.clone()).boxed(),
-        };
+        }));
         let served =
             Connection { builder, tls, handler, peer, limits, slot }.run(stream, open.subscribe());
         in_reserve.push_back(tokio::spawn(timeout(RESERVE_TIME, served)));
@@ -234,14 +235,22 @@ fn is_monitoring(request: &http::Request<Body>) -> bool {
         || (request.method().is_safe() && (is_usage || paths.contains(&path)))
 }
 
-/// The answer to a request without TLS, if the node takes none.
-async fn reject_plain(request: http::Request<Body>, origin: Origin) -> Response {
-    let text = "this port speaks only TLS: write https:// instead of http://";
-    reject(request, origin, Error::invalid(text)).await
+type Reply = BoxFuture<'static, Response>;
+
+/// Gives all handlers of rare connections one type, because hyper is compiled again for each type.
+fn rare(
+    handler: Arc<dyn Fn(http::Request<Body>, Origin) -> Reply + Send + Sync>,
+) -> impl Fn(http::Request<Body>, Origin) -> Reply + Clone {
+    move |request, origin| handler(request, origin)
+}
+
+/// Returns a handler that answers every request with this error.
+pub(crate) fn rejecting(error: Error) -> impl Fn(http::Request<Body>, Origin) -> Reply + Clone {
+    rare(Arc::new(move |request, origin| reject(request, origin, error.clone()).boxed()))
 }
 
 /// Answers the only request of a connection with an error.
-pub(crate) async fn reject(request: http::Request<Body>, origin: Origin, error: Error) -> Response {
+async fn reject(request: http::Request<Body>, origin: Origin, error: Error) -> Response {
     let (parts, body) = request.into_parts();
     reject_and_close(&RequestHead::new(parts, origin), body, error).await
 }
@@ -357,7 +366,9 @@ where
                 return self.serve(stream, open, forever, Some(held)).await;
             }
             let Connection { builder, tls, peer, limits, slot, .. } = self;
-            let refusal = Connection { builder, tls, handler: reject_plain, peer, limits, slot };
+            let text = "this port speaks only TLS: write https:// instead of http://";
+            let handler = rejecting(Error::invalid(text));
+            let refusal = Connection { builder, tls, handler, peer, limits, slot };
             return refusal.serve(stream, open, forever, None).await;
         }
         let shaken = before_end(&mut open, keys.accept(stream, HANDSHAKE_TIME)).await;
