@@ -152,6 +152,7 @@ fn the_path_of_a_call_imports_no_feature() {
     // Each folder, and the beginnings of the paths that it must not import from.
     const RULES: &[(&str, &[&str])] = &[
         ("src/node/executor/", &["src/engine/features/"]),
+        ("src/engine/transaction/", &["src/engine/features/"]),
         (
             "src/engine/script/luau/",
             &[
