@@ -56,13 +56,15 @@ pub(crate) async fn run(
         name: placeholder(&head.args.name)?,
         deadline: start + wait,
     };
-    if waits == Waits::Grant {
-        return request.acquire(body, endpoint).await;
+    // With an idempotency key, a retry may continue at the place. Otherwise nobody else knows its token.
+    if waits == Waits::Grant && !head.headers.contains_key(paths::IDEMPOTENCY_KEY) {
+        return request.acquire_or_release(body, endpoint).await;
     }
     let response = dispatch(server, head, body, endpoint).await?;
     match (waits, response.status()) {
         (Waits::Job, StatusCode::NO_CONTENT) => request.take(response, body, endpoint).await,
         (Waits::Turn, StatusCode::OK) => request.await_turn(Placed::of(response).await?).await,
+        (Waits::Grant, StatusCode::OK) => request.keep_position(Placed::of(response).await?).await,
         _ => Ok(response),
     }
 }
@@ -150,7 +152,12 @@ impl Waiting<'_> {
         placed.respond()
     }
 
-    async fn acquire(&self, body: &mut RequestBody, endpoint: &'static Endpoint) -> Outcome {
+    /// Takes a place, and releases it unless the request ends with a response.
+    async fn acquire_or_release(
+        &self,
+        body: &mut RequestBody,
+        endpoint: &'static Endpoint,
+    ) -> Outcome {
         let (server, head) = (Arc::clone(self.server), self.head.clone());
         let mut lent = std::mem::replace(body, no_body(&server, &head));
         // A task outlives a client that disconnects during the write, so it learns the token that must be released.
@@ -255,9 +262,7 @@ async fn guard_place(
         Ok(placed) => placed,
         Err(error) => return ControlFlow::Break(Err(error.into())),
     };
-    // With an idempotency key, a retry may continue at the place. Otherwise nobody else knows its token.
-    let is_private = !head.headers.contains_key(paths::IDEMPOTENCY_KEY);
-    let abandoned = Abandoned(is_private.then(|| (server, head.clone(), placed.place.token)));
+    let abandoned = Abandoned(Some((server, head.clone(), placed.place.token)));
     ControlFlow::Continue((placed, abandoned))
 }
 
