@@ -9,7 +9,8 @@ pub(in crate::script) enum Token<'s> {
     Word(&'s str),
     /// The text between the quotes of a string, with its escapes.
     Text(&'s str),
-    /// Anything else. `..` and `::` are one token each.
+    /// Anything else. `..` and `::` are one token each. So is the text of an interpolated string: a backtick, with a
+    /// brace if an expression follows.
     Sign(&'s str),
 }
 
@@ -34,8 +35,9 @@ pub(in crate::script) fn tokens(source: &str) -> Vec<Located<'_>> {
             length
         } else if first == '`' || (first == '}' && braces.pop() == Some(true)) {
             let length = quoted(rest, &['`', '{']);
-            braces.extend(part(0, length).ends_with('{').then_some(true));
-            tokens.push((at, Token::Sign("`")));
+            let interpolates = part(0, length).ends_with('{');
+            braces.extend(interpolates.then_some(true));
+            tokens.push((at, Token::Sign(if interpolates { "`{" } else { "`" })));
             length
         } else if is_word(first) {
             let length = rest.find(|c| !is_word(c)).unwrap_or(rest.len());

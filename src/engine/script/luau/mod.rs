@@ -2,6 +2,7 @@
 
 pub(super) mod allowed;
 pub(crate) mod binding;
+pub(super) mod blocks;
 pub(super) mod budget;
 pub(super) mod bytecode;
 pub(super) mod cache;

@@ -23,6 +23,16 @@ const MISTAKES: &[(&str, &str)] = &[
         "later: `later` is not defined",
     ),
     ("print(`{strng.len('a')}`)", "strng: `strng` is not defined: did you mean `string`?"),
+    ("if kvdb.var.a then return nil, 'missing' end", "return: a script's results"),
+    (
+        "local function f() return nil, 'no' end return false, `no {f()}`",
+        "return: a script's results",
+    ),
+    (
+        "local n = if kvdb.var.a then 1 else 2 do return {err = 'no ' .. n} end",
+        "return: a script's results",
+    ),
+    ("local err = kvdb.set('k', 1) if err then return nil, err end", "return: a script's results"),
     ("redis.call('get', 'k')", "redis: `redis` is not defined: use `kvdb`"),
     ("table.insert({}, kvdb.get('n'))", "kvdb.get('n'): `kvdb.get` also"),
     ("print(tonumber(kvdb.get('n')))", "kvdb.get('n'): `kvdb.get` also"),
@@ -189,5 +199,39 @@ fn a_key_without_its_final_colon_warns_in_each_place_that_takes_a_prefix() {
         "kvdb.respond(200, {prefix = kvdb.key('a', 'b')})",
     ] {
         assert_eq!(findings(source), [""; 0], "{source}");
+    }
+}
+
+#[test]
+fn a_function_may_return_an_error() {
+    for source in [
+        "local function f(a) if a then return nil, 'no' end return {err = 'no'} end print(f())",
+        "local function f(a) local b = if a then 1 else 2 repeat b += 1 until b > 2 return false, 'no' end print(f())",
+        "return {parse = function() return nil, 'no' end}",
+        "return {err = function() end}",
+        "return nil, 404",
+        "return {err = 'error', warn = 'warning'}",
+        "local message = {id = 1} return false, message.id",
+    ] {
+        assert_eq!(findings(source), [""; 0], "{source}");
+    }
+}
+
+#[test]
+fn blocks_are_followed_past_each_kind_of_if() {
+    for code in [
+        "local a: string? if a then end",
+        "type List<T> = {T} local a: List<List<number>> if a then end",
+        "local a = [[text]] if a then end",
+        "local a = `text` if a then end",
+        "local function g(...) local a = ... if a then end end",
+        "print(`{if kvdb.now() then 1 else 2} and {if kvdb.now() then 3 else 4}`)",
+        "print(1 > if kvdb.now() then 1 elseif print then 2 else if print then 3 else 4)",
+    ] {
+        let count = |source: String| findings(&source).len();
+        assert_eq!(count(format!("local function f() {code} return nil, 'no' end")), 0, "{code}");
+        assert_eq!(count(format!("local function f() {code} end return nil, 'no'")), 1, "{code}");
+        assert_eq!(count(format!("for c in kvdb.changes() do {code} return end")), 1, "{code}");
+        assert_eq!(count(format!("for c in kvdb.changes() do {code} end return")), 0, "{code}");
     }
 }

@@ -140,7 +140,7 @@ impl Code<'_> {
                 [.., (_, Sign("{" | ","))],
                 [(_, Sign("}")), ..] | [(_, Sign(",")), (_, Sign("}")), ..],
             ) => self.around(at).is_some_and(|(open, _)| self.is_filter(open)),
-            ([.., (_, Sign("`"))], [(_, Sign("`")), ..]) => {
+            ([.., (_, Sign("`{"))], [(_, Sign("`" | "`{")), ..]) => {
                 let text = self
                     .tokens
                     .get(at)

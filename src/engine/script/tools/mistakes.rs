@@ -9,6 +9,7 @@ use super::parameters::LOOK_AHEAD;
 use super::prefixes::open_prefixes;
 use crate::script::hints;
 use crate::script::luau::allowed::global_names;
+use crate::script::luau::blocks::{Blocks, Edge};
 use crate::script::luau::bytecode::{GlobalUse, global_uses};
 use crate::script::luau::calls::{Call, callee, calls};
 use crate::script::luau::compile;
@@ -28,6 +29,7 @@ const NIL_AMOUNT: &str = "the amount of `kvdb.incr` cannot be nil: write 1";
 const HASH: &str = "the hash of `kvdb.hmac` is \"sha1\", \"sha256\" or \"sha512\"";
 const MILLISECONDS: &str =
     "`os.date` takes seconds, and `kvdb.now()` returns milliseconds: write `os.time()`";
+const RETURNED: &str = "a script's results go to nobody, so returning an error fails the call with 500: call `kvdb.abort(409, text)`";
 const LATE_STATUS: &str = "an error status after output discards the call's writes: call `kvdb.commit()` to keep them, or `kvdb.abort(status, text)` to send the status";
 
 /// Checks a source. `provided` are further globals that it may read. A line `--!nolint` turns the checks off, as it does for Luau's
@@ -42,6 +44,7 @@ pub fn likely_mistakes(source: &str, provided: &[&str]) -> Vec<Finding> {
     let calls = calls(&tokens);
     findings.extend(calls.iter().filter_map(|call| check_call(&tokens, *call)));
     findings.extend(open_prefixes(&tokens, &calls).into_iter().map(|open| open.finding));
+    findings.extend(returned_errors(&tokens));
     findings.sort_by_key(|finding| finding.span.start);
     findings
 }
@@ -120,6 +123,45 @@ fn check_call(tokens: &[Located<'_>], call: Call) -> Option<Finding> {
         _ => return None,
     };
     Some(Finding { span: *start..tokens.get(call.close)?.0 + 1, message: message.to_owned() })
+}
+
+/// Finds the errors that a script returns outside of its functions.
+fn returned_errors(tokens: &[Located<'_>]) -> Vec<Finding> {
+    // Each open block is true if it is a function.
+    let (mut edges, mut blocks, mut findings) = (Blocks::default(), Vec::new(), Vec::new());
+    let mut functions = 0;
+    for (at, (start, token)) in tokens.iter().enumerate() {
+        let (Word(word), (before, after)) = (*token, tokens.split_at(at)) else { continue };
+        match edges.edge(word, before) {
+            Some(Edge::Block) => blocks.push(false),
+            Some(Edge::Function) => {
+                functions += 1;
+                blocks.push(true);
+            }
+            Some(Edge::End) => functions -= usize::from(blocks.pop() == Some(true)),
+            None => {}
+        }
+        let error = match after {
+            [_, (_, Word("nil" | "false")), (_, Sign(",")), error @ ..] => error,
+            // Outside of a block, this can be the exports of a library.
+            [_, (_, Sign("{")), (_, Word("err")), (_, Sign("=")), error @ ..]
+                if !blocks.is_empty() =>
+            {
+                error
+            }
+            _ => continue,
+        };
+        let is_text = match error {
+            [(_, Word(_)), (_, Sign("." | "[" | "(" | ":")), ..] => false,
+            [(_, Text(_) | Sign("`" | "`{") | Word("err" | "message")), ..] => true,
+            _ => false,
+        };
+        if word == "return" && functions == 0 && is_text {
+            findings
+                .push(Finding { span: *start..start + word.len(), message: RETURNED.to_owned() });
+        }
+    }
+    findings
 }
 
 /// Finds an error status right after output. That is no mistake, but its author may expect the writes to stay.

@@ -2,6 +2,7 @@
 
 use super::finding::Finding;
 use super::parameters::LOOK_AHEAD;
+use crate::script::luau::blocks::{Blocks, Edge};
 use crate::script::luau::lexer::Located;
 use crate::script::luau::lexer::Token::{Sign, Text, Word};
 
@@ -11,10 +12,9 @@ const REGULAR_EXPRESSION: &str = "`pattern` is a Lua pattern, and no regular exp
 /// Finds the places that leave a loop over `kvdb.changes()` without rejecting the write.
 pub(super) fn early_exits(tokens: &[Located<'_>]) -> Vec<Finding> {
     // Each open block is true if it belongs to such a loop, and not to a function within it.
-    let (mut blocks, mut findings, mut rejects, mut open_values) =
-        (Vec::new(), Vec::new(), false, 0);
+    let (mut blocks, mut findings, mut rejects) = (Vec::new(), Vec::new(), false);
     let is_rejection = |(_, token): &Located<'_>| matches!(token, Word(word) if matches!(*word, "abort" | "error") || word.parse().is_ok_and(|status: u16| (400..600).contains(&status)));
-    let (mut value_at, mut iterator) = (0, None);
+    let (mut edges, mut iterator) = (Blocks::default(), None);
     for (at, located @ (start, token)) in tokens.iter().enumerate() {
         let (Word(word), (before, after), is_in_loop) =
             (*token, tokens.split_at(at), blocks.last() == Some(&true))
@@ -23,26 +23,22 @@ pub(super) fn early_exits(tokens: &[Located<'_>]) -> Vec<Finding> {
         };
         rejects =
             is_rejection(located) || rejects && !matches!(word, "then" | "else" | "do" | "end");
+        let begins_loop = word == "do"
+            && match before {
+                [.., (_, Word("kvdb")), _, (_, Word("changes")), _, _] => true,
+                [.., (_, Word("in")), (_, Word(name))] => iterator == Some(*name),
+                _ => false,
+            };
+        match edges.edge(word, before) {
+            Some(Edge::Block) => blocks.push(begins_loop || is_in_loop),
+            Some(Edge::Function) => blocks.push(false),
+            Some(Edge::End) => _ = blocks.pop(),
+            None => {}
+        }
         match (word, before) {
-            ("do", [.., (_, Word("kvdb")), _, (_, Word("changes")), _, _]) => blocks.push(true),
             ("changes", [.., (_, Word(name)), (_, Sign("=")), (_, Word("kvdb")), _]) => {
                 iterator = Some(*name)
             }
-            ("do", [.., (_, Word("in")), (_, Word(name))]) if iterator == Some(*name) => {
-                blocks.push(true)
-            }
-            // An `if` that is a value has an `else`, and no `end`.
-            ("if", [.., (_, Sign(sign))]) if !matches!(*sign, ")" | "]" | "}" | ";" | "`") => {
-                open_values += 1
-            }
-            ("if", [.., (_, Word("return" | "and" | "or" | "not"))]) => open_values += 1,
-            ("if", _) if at > 0 && at == value_at => open_values += 1,
-            ("then" | "else", _) if open_values > 0 => {
-                (open_values, value_at) = (open_values - usize::from(word == "else"), at + 1)
-            }
-            ("do" | "if" | "repeat", _) => blocks.push(is_in_loop),
-            ("function", _) => blocks.push(false),
-            ("end" | "until", _) => _ = blocks.pop(),
             ("return", _) | ("exit" | "respond", [.., (_, Word("kvdb")), _])
                 if is_in_loop && !rejects =>
             {
