@@ -20,7 +20,7 @@ use super::terminal::error::CliError;
 use super::terminal::io::{confirm, note, print, print_json, print_line};
 use super::terminal::table::print_record;
 use super::terminal::time;
-use crate::cli::client::{Client, ListFormat};
+use crate::cli::client::{Client, ListFormat, retry};
 
 type Result<T> = std::result::Result<T, CliError>;
 
@@ -253,7 +253,7 @@ impl Bucket {
                 for warning in client.change_bucket(&bucket, &change).await? {
                     note(&format!("warning: {warning}"));
                 }
-                Ok(())
+                check_closed(client, &bucket, &change.policy).await
             }
             Bucket::Rotate(rotate) => rotate.run(client).await,
             Bucket::Export { bucket, quarantined } => {
@@ -351,6 +351,26 @@ async fn create(client: &Client, mut new: NewBucket, private: bool) -> Result<()
     };
     if let Some(closed) = closed.filter(|closed| closed[1..].contains(&false)) {
         note(&format!("anonymous callers may {}", anonymous_rights(closed)));
+    }
+    check_closed(client, &id, &new).await
+}
+
+/// Fails if the bucket is open although a flag alone should close it. A node of 0.9 accepts such a request, and closes nothing.
+async fn check_closed(client: &Client, bucket: &str, asked: &NewBucket) -> Result<()> {
+    let closes = |flag: Option<bool>, key: &Option<String>| {
+        flag == Some(false) && key.as_deref().is_none_or(str::is_empty)
+    };
+    let reads = closes(asked.open_reads, &asked.read_key);
+    let writes = closes(asked.open_writes, &asked.write_key);
+    if !reads && !writes {
+        return Ok(());
+    }
+    let owner = asked.secret_key.as_deref().map(|key| client.with_key(key));
+    let info = retry(async || owner.as_ref().unwrap_or(client).bucket(bucket).await).await?;
+    if reads && !info.has_read_key || writes && !info.has_write_key {
+        return Err(CliError::Other(format!(
+            "`{bucket}` is still open, because the nodes run an earlier release: upgrade them, or set --read-key and --write-key"
+        )));
     }
     Ok(())
 }

@@ -171,6 +171,30 @@ mod ci {
         }
 
         #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn closing_a_bucket_succeeds_only_if_the_nodes_close_it() {
+            let Some(released) = release() else { return };
+            let mut shell = Shell::start(&released).await;
+            for release in ["old", "new"] {
+                for (flag, method) in [("reads", "GET"), ("writes", "PUT")] {
+                    let (cluster, open) = (&shell.cluster, format!("{release}-changed-{flag}"));
+                    cluster.ok(&format!("bucket create --id {open} --secret-key s --open-writes"));
+                    for (bucket, line) in [
+                        (open, "change --key s"),
+                        (format!("{release}-created-{flag}"), "create --secret-key s --id"),
+                    ] {
+                        let line = format!("bucket {line} {bucket} --open-{flag}=false");
+                        let output = cluster.cli(1, &line.split(' ').collect::<Vec<_>>());
+                        let url = cluster.at(1, &format!("/{bucket}/k"));
+                        let status = cluster.http.call(method, url).send().await.unwrap().status;
+                        assert_eq!(output.success, status == 403, "{line}: {status}, {output:?}");
+                        assert!(output.success || release == "old", "{line}: {output:?}");
+                    }
+                }
+                shell.upgrade().await;
+            }
+        }
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
         async fn a_copy_starts_above_a_bucket_that_follows_a_raised_one() {
             let Some(released) = release() else { return };
             let mut shell = Shell::start(&released).await;
