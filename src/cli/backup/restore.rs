@@ -59,7 +59,7 @@ pub(crate) struct Restore {
     /// Do not ask for confirmation.
     #[arg(long, requires = "in_place")]
     yes: bool,
-    /// Directory for all of the restored data, from which the bucket is taken.
+    /// Directory in which the bucket's data is restored first.
     #[arg(long, value_name = "DIR", default_value_os_t = std::env::temp_dir())]
     scratch: PathBuf,
     /// As it was at this RFC 3339 time: 2026-12-22T09:00:00Z. Default: the latest point.

@@ -45,6 +45,25 @@ async fn an_outage_of_s3_is_retried_and_is_no_corruption() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_without_their_disks_warn_of_earlier_clusters_and_pick_none() {
+    let scenario = Scenario::begin("earlier-backups");
+    let launch = continuous(1, scenario.dir().join("store").display());
+    let mut site = Site::launch(scenario, launch).await;
+    let mut lost = Vec::new();
+    for _ in 0..2 {
+        site.until_backed_up(1).await;
+        lost.push(site.cluster.status(1).await.cluster_id);
+        site.cluster.wipe(1);
+        site.cluster.restart(1);
+        site.until_served(1, "/-/cluster", "`kvdb backup list STORE`").await;
+        let (status, list) = (site.run("status").stdout, site.ok("backup list store").stdout);
+        for id in &lost {
+            assert!(!status.contains(id) && list.contains(id), "{id}: {status}{list}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_encrypted_backup_needs_its_key() {
     let site = Site::start("backup-encrypted", 1).await;
     site.ok("backup keygen old");

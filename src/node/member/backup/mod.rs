@@ -219,11 +219,14 @@ impl Backup {
         let own = self.node.backups().cluster().await?;
         // The backup itself reports a store that cannot be read.
         let clusters = kvdb_backup::clusters(store).await.unwrap_or_default();
-        if let Some(other) = clusters.first().filter(|_| !clusters.contains(&own))
+        if !clusters.is_empty()
+            && !clusters.contains(&own)
             && self.node.database().log().copy_range(1, 1)?.is_some()
         {
+            // The store may have several, and the newest may be an empty one, so only their list shows which one was lost.
             let message = format!(
-                "this cluster is new to its backup store, which has cluster {other}: if the nodes have lost their disks, stop them and run `kvdb restore --cluster {other}`. \
+                "this cluster is new to its backup store, which has earlier ones: if the nodes have lost their disks, stop them, \
+                 find the lost cluster with `kvdb backup list STORE`, and see docs/guides/backup.md#restore-a-cluster. \
                  Otherwise restart node {} to clear this warning",
                 self.node.id()
             );
