@@ -435,7 +435,8 @@ async fn change_one(
         .map_or(before.paused == Some(Paused::Copy), |overdue| overdue == Overdue::Fail);
     if fails && before.jobs > 0 {
         note(&format!(
-            "overdue jobs fail instead of running: review them with `kvdb job list {bucket} --state failed`"
+            "overdue jobs fail instead of running: review them with `kvdb job list {bucket} --state failed`. \
+             A repeating job skips its overdue run, and shows that as its error in `kvdb job list {bucket}`"
         ));
     } else if !change.paused && before.failed > 0 {
         note(&format!(
