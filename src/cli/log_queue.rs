@@ -129,6 +129,8 @@ impl Write for &LogQueue {
 
 #[cfg(test)]
 mod tests {
+    use tracing_subscriber::prelude::*;
+
     use super::*;
 
     const PATIENCE: Duration = Duration::from_secs(60);
@@ -172,8 +174,10 @@ mod tests {
         reader.set_read_timeout(Some(PATIENCE)).unwrap();
         let queue = LogQueue::start(writer).unwrap();
         // With `cargo test`, all tests share this subscriber. Only this one logs from this module.
-        let logger = tracing_subscriber::fmt().with_env_filter("kvdb::cli::log_queue=warn");
-        logger.with_ansi(false).with_writer(Arc::clone(&queue)).init();
+        let lines =
+            tracing_subscriber::fmt::layer().with_ansi(false).with_writer(Arc::clone(&queue));
+        let filter = kvdb_node::config::log_filter("kvdb::cli::log_queue=warn").unwrap();
+        tracing_subscriber::registry().with(filter).with(lines).init();
         let long = ["a", "b", "c", "d", "e", "f"].map(|letter| letter.repeat(QUEUE_BYTES_MAX / 4));
         for line in &long {
             queue.push(format!("{line}\n").as_bytes());

@@ -21,7 +21,9 @@ use rustix::fs::Mode;
 use rustix::process::umask;
 use tokio::runtime::Handle;
 use tokio::signal::unix::{Signal, SignalKind};
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::prelude::*;
+use tracing_subscriber::{fmt, registry, reload};
 
 use super::args::{Start, VERSION};
 use super::crash;
@@ -84,35 +86,26 @@ fn read(path: &std::path::Path) -> Result<Options, CliError> {
 
 /// Makes the filter of log lines from `--log`. There is a line for each request only if the filter names
 /// `requests`: `info` alone does not turn them on.
-fn filter(log: &str) -> EnvFilter {
+fn filter(log: &str) -> Targets {
     // The text is valid: it was checked with the rest of the configuration.
-    EnvFilter::new(format!("{}=off,{log}", kvdb_server::http::frontend::access_log::REQUESTS))
+    let requests = kvdb_server::http::frontend::access_log::REQUESTS;
+    kvdb_node::config::log_filter(&format!("{requests}=off,{log}")).unwrap_or_default()
 }
 
 /// Replaces the filter of log lines.
-type SetFilter = Box<dyn Fn(EnvFilter)>;
+type SetFilter = Box<dyn Fn(Targets)>;
 
 /// Sends log lines to standard error, through its queue.
 fn start_logging(config: &Config, log: Arc<LogQueue>) -> SetFilter {
-    let lines = tracing_subscriber::fmt()
-        .with_env_filter(filter(&config.log))
-        .with_ansi(std::io::stderr().is_terminal())
-        .with_writer(log);
-    // An error means that nothing is logged any more.
+    let (filter, handle) = reload::Layer::new(filter(&config.log));
+    let filtered = registry().with(filter);
+    let lines = fmt::layer().with_ansi(std::io::stderr().is_terminal()).with_writer(log);
     match config.log_format {
-        LogFormat::Text => {
-            let lines = lines.with_filter_reloading();
-            let handle = lines.reload_handle();
-            lines.init();
-            Box::new(move |filter| handle.reload(filter).unwrap_or_default())
-        }
-        LogFormat::Json => {
-            let lines = lines.json().with_filter_reloading();
-            let handle = lines.reload_handle();
-            lines.init();
-            Box::new(move |filter| handle.reload(filter).unwrap_or_default())
-        }
+        LogFormat::Text => filtered.with(lines).init(),
+        LogFormat::Json => filtered.with(lines.json()).init(),
     }
+    // An error means that nothing is logged any more.
+    Box::new(move |filter| handle.reload(filter).unwrap_or_default())
 }
 
 /// A node that has waited this long for its cluster counts as started, so that the other nodes can be started after it.
@@ -245,9 +238,30 @@ mod tests {
         for (log, expected) in
             [("error,kvdb=info", false), ("info", false), ("info,requests=info", true)]
         {
-            let lines = tracing_subscriber::fmt().with_env_filter(filter(log)).finish();
+            let lines = registry().with(filter(log));
             let has = || tracing::enabled!(target: "requests", Level::INFO);
             assert_eq!(tracing::subscriber::with_default(lines, has), expected, "{log}");
+        }
+    }
+
+    #[test]
+    fn the_most_specific_directive_decides() {
+        for (log, expected) in [
+            ("error,kvdb=info", true),
+            ("info,", true),
+            ("warn, kvdb_replica=INFO", true),
+            ("kvdb_replica", true),
+            ("info,kvdb=warn", false),
+            ("kvdb=info,kvdb_replica::raft=off", false),
+            ("kvdb=info,kvdb=off", false),
+            ("openraft=info", false),
+            ("", false),
+        ] {
+            assert_eq!(
+                filter(log).would_enable("kvdb_replica::raft", &Level::INFO),
+                expected,
+                "{log}"
+            );
         }
     }
 }

@@ -7,6 +7,7 @@ use std::path::{Component, Path, PathBuf};
 use kvdb_engine::values::limits::{TRANSACTION_BYTES_MAX, TTL_SECONDS_MAX};
 use kvdb_replica::tls::has_private_key;
 use kvdb_rows::error::{Error, Result};
+use tracing_subscriber::filter::{ParseError, Targets};
 
 use super::memory::available_memory;
 use super::options::{Config, Options};
@@ -74,7 +75,7 @@ impl Config {
         }) {
             mistakes.push("--backup-to is inside --data, so both would be lost together: choose another place".to_owned());
         }
-        if let Err(error) = tracing_subscriber::EnvFilter::try_new(&self.log) {
+        if let Err(error) = log_filter(&self.log) {
             mistakes.push(format!("--log `{}`: {error}", self.log));
         } else if let Some(word) = self.log.split(',').find(|directive| is_unknown_level(directive))
         {
@@ -303,6 +304,14 @@ fn normal_filter(filter: &str) -> String {
         format!("{target}{}", if level.eq_ignore_ascii_case("warning") { "warn" } else { level })
     };
     filter.split(',').map(directive).collect::<Vec<_>>().join(",")
+}
+
+/// Parses the value of `--log`.
+pub fn log_filter(log: &str) -> std::result::Result<Targets, ParseError> {
+    // The library would read an empty directive as the level `error`.
+    let directives: Vec<_> =
+        log.split(',').map(str::trim).filter(|part| !part.is_empty()).collect();
+    directives.join(",").parse()
 }
 
 /// Returns true for a lone word that is neither a level nor a target. The filter would take it for a target, and log nothing.

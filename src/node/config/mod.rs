@@ -24,6 +24,7 @@ mod tasks;
 mod tests;
 mod values;
 
+pub use check::log_filter;
 pub use memory::available_memory;
 pub use options::{Config, Options};
 pub use tasks::{Intervals, Task};
