@@ -1,18 +1,43 @@
-"""The loads of `paired.py` on one node whose data is six times its cache, and whose disk is delayed."""
+"""The loads of `paired.py` on nodes whose data is six times their cache, and whose disk is delayed."""
 
 import json
 import secrets
 import struct
 import subprocess
 from collections.abc import Iterator
+from dataclasses import dataclass
 from pathlib import Path
 
-# The microseconds that each load adds to every read of a file.
-DELAYS = {"disk-0": 0, "disk-100": 100, "disk-500": 500}
 NODE_OPTIONS = ["--state-memory-bytes", "16MiB"]
 KEYS = 24_000
-WORK = f"--bucket bench --keys {KEYS} --script cold --arg a={{key}} --arg b={{key2}}"
 SHIM = Path(__file__).resolve().parents[1] / "shim/slow.c"
+
+
+@dataclass(frozen=True)
+class Load:
+    # The microseconds that are added to every read of a file.
+    delay: int
+    script: str = "cold"
+    options: str = ""
+    nodes: int = 1
+
+    @property
+    def work(self) -> str:
+        """The arguments of `kvdb bench`."""
+        return f"--bucket bench --keys {KEYS} --script {self.script} --arg a={{key}} --arg b={{key2}} {self.options}"
+
+
+LOADS = {
+    "disk-0": Load(0),
+    "disk-100": Load(100),
+    "disk-500": Load(500),
+    # Each of these shows the gain of a rule in src/node/executor/disk_rules.rs.
+    "disk-lone": Load(100, options="--clients 1"),
+    "disk-batch": Load(500, options="--clients 1 --in-flight 128"),
+    "disk-rare": Load(100, "rare", "--clients 1 --in-flight 128"),
+    "disk-wide": Load(500, "wide", "--clients 16"),
+    "disk-three": Load(100, nodes=3),
+}
 
 
 def environment(folder: Path) -> dict[str, str]:

@@ -114,17 +114,18 @@ def wait_for_leader(port: int) -> int:
 @contextmanager
 def running(binary: str, folder: Path, load: str, *, is_baseline: bool = False) -> Iterator[Cluster]:
     """Runs the nodes for a load. When a node exits, jemalloc adds its statistics to the node's log."""
-    ids = NODES[:1] if load in {ONE_NODE, *disk.DELAYS} else NODES
+    on_disk = disk.LOADS.get(load)
+    ids = NODES[: on_disk.nodes] if on_disk else NODES[:1] if load == ONE_NODE else NODES
     ports, nodes = free_ports(2 * len(ids)), []
     join = ",".join(f"127.0.0.1:{port}" for port in ports[len(ids) :])
     environment = {**os.environ, "KVDB_CLUSTER_SECRET": "paired", "MALLOC_CONF": PRINT_TOTALS}
     folder.mkdir()
-    if load in disk.DELAYS:
+    if on_disk:
         environment |= disk.environment(folder)
     try:
         for node, port, peer in zip(ids, ports, join.split(","), strict=False):
             options = f"start --node-id {node} --listen 127.0.0.1:{port} --peer-listen {peer} --join {join}".split()
-            options += disk.NODE_OPTIONS if load in disk.DELAYS else []
+            options += disk.NODE_OPTIONS if on_disk else []
             with (folder / f"{node}.log").open("w") as log:
                 command = [binary, *options, "--data", str(folder / str(node))]
                 nodes.append(subprocess.Popen(command, env=environment, stdout=log, stderr=log))
@@ -138,9 +139,9 @@ def running(binary: str, folder: Path, load: str, *, is_baseline: bool = False) 
                 source = (Path(__file__).parent / f"scripts/{name}.lua").read_text()
                 cluster.call("PUT", f"/bench/scripts/{name}", source, {})
             cluster.call("POST", "/bench/scripts/fill", "", {})
-        if load in disk.DELAYS:
-            fill_disk(cluster)
-            disk.set_delay(folder, disk.DELAYS[load])
+        if on_disk:
+            fill_disk(cluster, on_disk.script)
+            disk.set_delay(folder, on_disk.delay)
         if load == FEED:
             cluster.call("POST", "/", "id=bench&secret_key=owner", {})
             triggers = {} if is_baseline else {"triggers": {FEED: {"prefix": "bench:", "script": FEED}}}
@@ -155,9 +156,9 @@ def running(binary: str, folder: Path, load: str, *, is_baseline: bool = False) 
             process.wait()
 
 
-def fill_disk(cluster: Cluster) -> None:
+def fill_disk(cluster: Cluster, script: str) -> None:
     cluster.call("POST", "/", "id=bench", {})
-    cluster.call("PUT", "/bench/scripts/cold", (Path(__file__).parent / "scripts/cold.lua").read_text(), {})
+    cluster.call("PUT", f"/bench/scripts/{script}", (Path(__file__).parent / f"scripts/{script}.lua").read_text(), {})
     for values in disk.transactions():
         cluster.call("POST", "/bench", values, {})
 
@@ -236,8 +237,8 @@ def run_load(generator: str, cluster: Cluster, load: str, seconds: float) -> int
         work = "--bucket bench --key owner --work put"
     if load == ONE_NODE:
         work = "--script transfer --in-flight 4"
-    if load in disk.DELAYS:
-        work = disk.WORK
+    if load in disk.LOADS:
+        work = disk.LOADS[load].work
     options = f"bench --url {cluster.url} --json --warmup 0 --duration {seconds} {work}".split()
     result = subprocess.run([generator, *options], capture_output=True, text=True, check=False)
     if result.returncode != 0:
@@ -268,13 +269,13 @@ def process_seconds(pid: int) -> float:
 def measure(generator: str, cluster: Cluster, load: str, seconds: float) -> dict[str, float]:
     """Runs one round, and returns the microseconds per operation by kind of thread."""
     before, total = thread_times(cluster), sum(map(process_seconds, cluster.pids))
-    reads = disk.executor_reads(cluster.pids[0]) if load in disk.DELAYS else 0
+    reads = disk.executor_reads(cluster.pids[0]) if load in disk.LOADS else 0
     operations = run_load(generator, cluster, load, seconds)
     figures: dict[str, float] = defaultdict(float)
     for thread, (kind, nanoseconds) in thread_times(cluster).items():
         figures[kind] += (nanoseconds - before.get(thread, ("", 0))[1]) / 1e3 / operations
-    if delay := disk.DELAYS.get(load):
-        waited = (disk.executor_reads(cluster.pids[0]) - reads) * delay / operations
+    if on_disk := disk.LOADS.get(load):
+        waited = (disk.executor_reads(cluster.pids[0]) - reads) * on_disk.delay / operations
         figures["leader: executor with its reads"] = figures["leader: executor"] + waited
     figures[TOTAL] = (sum(map(process_seconds, cluster.pids)) - total) * 1e6 / operations
     figures["operations a second"] = operations / seconds
@@ -356,7 +357,7 @@ def main() -> None:
     mode = parser.add_mutually_exclusive_group(required=True)
     mode.add_argument("--baseline", help="the binary to compare with; it also generates the load")
     mode.add_argument("--check", action="store_true", help="only compare the allocations with their limits")
-    others = [*VARIATIONS, *SCRIPTS, FEED, ONE_NODE, *TPCC, *disk.DELAYS]
+    others = [*VARIATIONS, *SCRIPTS, FEED, ONE_NODE, *TPCC, *disk.LOADS]
     parser.add_argument("--loads", help=f"some of {','.join(LOADS)}; with --baseline also {','.join(others)}")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=3)
