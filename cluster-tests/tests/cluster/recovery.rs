@@ -206,7 +206,7 @@ mod ci {
             .await;
         }
 
-        scenario.phase("three empty nodes name the backup of the earlier cluster");
+        scenario.phase("three empty nodes lead to the backup of the earlier cluster");
         cluster.kill_all(&[1, 2, 3]);
         for id in 1..=3 {
             cluster.wipe(id);
@@ -216,9 +216,12 @@ mod ci {
         cluster.ready().await;
         wait::until("the warning", PATIENCE, async || {
             let health = cluster.admin("GET", 1, "/-/cluster", "").await.text();
-            holds(health.contains(&format!("--cluster {earlier}")), || health)
+            holds(health.contains("find the lost cluster with `kvdb backup list"), || health)
         })
         .await;
+        let store = scenario.dir().join("store").display().to_string();
+        let list = cluster.cli(1, &["backup", "list", &store]);
+        assert!(list.stdout.contains(&earlier), "{list:?}");
     }
 
     mod alone {
