@@ -18,12 +18,12 @@ pub(super) enum Repeat {
 }
 
 impl Repeat {
-    /// The first occurrence after `now`. Intervals count from `due`, so they do not drift, and missed ones are skipped.
+    /// The first occurrence after `now`, and not before `due`. Intervals count from `due`, so they do not drift, and missed
+    /// ones are skipped.
     pub(super) fn next(&self, due: u64, now: u64) -> Result<u64> {
         match self {
-            Repeat::Every(every) => {
-                Ok(now.checked_sub(due).map_or(due, |late| due + (late / every + 1) * every))
-            }
+            _ if due > now => Ok(due),
+            Repeat::Every(every) => Ok(due + ((now - due) / every + 1) * every),
             Repeat::Cron(pattern, zone) => next_match(pattern, zone, now),
         }
     }
