@@ -13,7 +13,7 @@ use kvdb_engine::features::coordination::api::Place;
 use kvdb_engine::features::coordination::lock;
 use kvdb_engine::features::coordination::lock::Turn;
 use kvdb_engine::features::coordination::queue_keys::next_due;
-use kvdb_rows::error::{Error, LeaseConflict, Result};
+use kvdb_rows::error::{Error, Failure, LeaseConflict, Result};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -158,27 +158,22 @@ impl Waiting<'_> {
         body: &mut RequestBody,
         endpoint: &'static Endpoint,
     ) -> Outcome {
-        let (server, head) = (Arc::clone(self.server), self.head.clone());
-        let mut lent = std::mem::replace(body, no_body(&server, &head));
+        let mut request = Joining {
+            server: Arc::clone(self.server),
+            head: self.head.clone(),
+            body: std::mem::replace(body, no_body(self.server, self.head)),
+        };
         // A task outlives a client that disconnects during the write, so it learns the token that must be released.
-        let joining = tokio::spawn(async move {
-            let write = dispatch(&server, &head, &mut lent, endpoint);
-            let outcome = match &head.trace {
-                Some(trace) => trace.clone().follow(write).await,
-                None => write.await,
-            };
-            let joined = guard_place(outcome, server, &head).await;
-            (joined, lent, head.passed_on)
-        });
-        let (joined, lent, passed_on) =
-            joining.await.map_err(|error| Error::Internal(format!("a lock's request: {error}")))?;
-        *body = lent;
-        if passed_on.get().is_some() {
+        let task = tokio::spawn(async move { (request.join(endpoint).await, request) });
+        let (joined, request) =
+            task.await.map_err(|error| Error::Internal(format!("a lock's request: {error}")))?;
+        *body = request.body;
+        if request.head.passed_on.get().is_some() {
             _ = self.head.passed_on.set(());
         }
-        let (placed, mut abandoned) = match joined {
+        let (placed, mut abandoned) = match joined? {
             ControlFlow::Continue(place) => place,
-            ControlFlow::Break(outcome) => return outcome,
+            ControlFlow::Break(response) => return Ok(response),
         };
         let outcome = self.keep_position(placed).await;
         abandoned.0.take_if(|_| outcome.is_ok());
@@ -248,22 +243,32 @@ impl Waiting<'_> {
     }
 }
 
-/// Reads the place from the response to an `acquire`, and guards it. Breaks with any other outcome.
-async fn guard_place(
-    outcome: Outcome,
+/// An `acquire` that owns its parts, so that a task can run it.
+struct Joining {
     server: Arc<ServerState>,
-    head: &RequestHead,
-) -> ControlFlow<Outcome, (Placed, Abandoned)> {
-    let placed = match outcome {
-        Ok(response) if response.status() == StatusCode::OK => Placed::of(response).await,
-        other => return ControlFlow::Break(other),
-    };
-    let placed = match placed {
-        Ok(placed) => placed,
-        Err(error) => return ControlFlow::Break(Err(error.into())),
-    };
-    let abandoned = Abandoned(Some((server, head.clone(), placed.place.token)));
-    ControlFlow::Continue((placed, abandoned))
+    head: RequestHead,
+    body: RequestBody,
+}
+
+impl Joining {
+    /// Takes a place, and guards it. Breaks with a response that has none.
+    async fn join(
+        &mut self,
+        endpoint: &Endpoint,
+    ) -> std::result::Result<ControlFlow<Response, (Placed, Abandoned)>, Failure> {
+        let Joining { server, head, body } = self;
+        let write = dispatch(server, head, body, endpoint);
+        let response = match &head.trace {
+            Some(trace) => trace.clone().follow(write).await?,
+            None => write.await?,
+        };
+        if response.status() != StatusCode::OK {
+            return Ok(ControlFlow::Break(response));
+        }
+        let placed = Placed::of(response).await?;
+        let abandoned = Abandoned(Some((Arc::clone(server), head.clone(), placed.place.token)));
+        Ok(ControlFlow::Continue((placed, abandoned)))
+    }
 }
 
 /// Releases a place when its request ends without a response, so that it does not block the line until it expires.
