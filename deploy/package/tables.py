@@ -5,7 +5,8 @@ usage: deploy/package/tables.py [--check] BINARY    --check only shows the diffe
 
 A table stands between the lines `<!-- generated: NAME -->` and `<!-- end -->`. Routes come from the OpenAPI document of
 a node that BINARY runs. The others come from the sources: a node exports only the metrics that it has recorded, and its
-document does not say which errors may be retried.
+document does not say which errors may be retried. The tables of locks, queues and rate limits also describe Lua
+functions, so only their first column is written.
 """
 
 import difflib
@@ -25,7 +26,7 @@ from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
 
 ROOT = Path(__file__).resolve().parents[2]
-TABLE = re.compile(r"^(<!-- generated: (\S+) -->\n).*?^(?=<!-- end -->$)", re.MULTILINE | re.DOTALL)
+TABLE = re.compile(r"^(<!-- generated: (\S+) -->\n)(.*?)^(?=<!-- end -->$)", re.MULTILINE | re.DOTALL)
 START_SECONDS = 60
 BUCKET = "/-/buckets/BUCKET/"
 
@@ -36,6 +37,11 @@ class Route(NamedTuple):
     purpose: str
     credential: str
     roles: str
+    parameters: list[str]
+
+    @property
+    def with_parameters(self) -> str:
+        return f"{self.request[:-1]}?{'&'.join(self.parameters)}`" if self.parameters else self.request
 
 
 def free_ports() -> tuple[int, int]:
@@ -72,6 +78,7 @@ def openapi(binary: str) -> Any:
 
 def routes(document: Any) -> list[Route]:
     found = []
+    shared = {f"#/components/parameters/{name}": one for name, one in document["components"]["parameters"].items()}
     for template, methods in document["paths"].items():
         path = re.sub(r"\{(\w+)\}", lambda name: name[1].upper(), template)
         for method, merged in methods.items():
@@ -80,7 +87,10 @@ def routes(document: Any) -> list[Route]:
                 needs = operation["description"].removeprefix("Needs: ").removesuffix(".")
                 credential, _, roles = needs.partition("; or a token with ")
                 request = f"`{method.upper()} {path}{query}`"
-                found.append(Route(path, request, operation["summary"], credential, roles.replace(" or ", ", ")))
+                declared = (shared.get(one.get("$ref"), one) for one in operation.get("parameters", []))
+                parameters = [one["name"] for one in declared if one["in"] == "query"]
+                roles = roles.replace(" or ", ", ")
+                found.append(Route(path, request, operation["summary"], credential, roles, parameters))
     return sorted(found)
 
 
@@ -127,7 +137,19 @@ def table(heads: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     return line(heads) + "|---" * len(heads) + "|\n" + body
 
 
-def tables(binary: str) -> dict[str, str]:
+def beside_lua(selected: Iterable[Route], old: str) -> str:
+    """Gives each route a row, with the order and the other cells that it has in the old table."""
+    heads, _, *rows = (re.split(r" *(?<!\\)\| *", line)[1:-1] for line in old.strip().splitlines())
+    missing = {route.request.strip("`"): route for route in selected}
+    kept = []
+    for first, *others in rows:
+        request = first.strip("`").partition("?")[0]
+        if not request or request in missing:
+            kept.append([request and missing.pop(request).with_parameters, *others])
+    return table(heads, kept + [[route.with_parameters, "", route.purpose] for route in missing.values()])
+
+
+def tables(binary: str, old: dict[str, str]) -> dict[str, str]:
     every = routes(openapi(binary))
 
     def with_roles(selected: Iterable[Route]) -> str:
@@ -141,6 +163,15 @@ def tables(binary: str) -> dict[str, str]:
         starts = tuple(BUCKET + part for part in parts)
         return [r._replace(request=r.request.replace(BUCKET, "")) for r in every if r.path.startswith(starts)]
 
+    inspection = [
+        route
+        for route in of_bucket("locks", "queues")
+        if route.path.endswith(("/locks", "/line", "/queues", "/queues/NAME", "/dead", "/redrive"))
+    ]
+    coordination = {
+        f"{kind}-routes": beside_lua((r for r in of_bucket(f"{kind}s") if r not in inspection), old[f"{kind}-routes"])
+        for kind in ("lock", "queue", "limit")
+    }
     public = [route for route in every if route.credential == "nothing"]
     admin = [route for route in every if route.credential.startswith("the admin key")]
     owner = [route for route in every if route.credential == "the secret key"]
@@ -153,15 +184,17 @@ def tables(binary: str) -> dict[str, str]:
         "index-routes": without_roles(of_bucket("indexes/")),
         "migration-routes": without_roles(of_bucket("migrations/")),
         "job-routes": with_roles(of_bucket("jobs/", "runs", "scheduler")),
+        **coordination,
+        "inspection-routes": table(["Request", "Purpose"], ((r.with_parameters, r.purpose) for r in inspection)),
         "errors": table(["Status", "Code", "Retryable", "Applied", "Meaning"], errors()),
         "metrics": table(["Metric", "Meaning"], metrics()),
     }
 
 
 def update(binary: str, *, check: bool) -> None:
-    generated = tables(binary)
     pages = {page: page.read_text() for page in sorted((ROOT / "docs").rglob("*.md"))}
-    marked = sorted(name for text in pages.values() for _, name in TABLE.findall(text))
+    found = [(name, body) for text in pages.values() for _, name, body in TABLE.findall(text)]
+    generated, marked = tables(binary, dict(found)), sorted(name for name, _ in found)
     if marked != sorted(generated):
         sys.exit(f"tables: the manual must mark each of {sorted(generated)} once, but marks {marked}")
     diff: list[str] = []
