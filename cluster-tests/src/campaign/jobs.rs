@@ -31,7 +31,7 @@ const DRAIN: Duration = Duration::from_secs(400);
 const AHEAD_MS: u64 = 8000;
 
 const API: &str = "
-local n = tonumber(kvdb.var.n)
+local n = kvdb.input({n = 'integer'}).n
 if kvdb.get(`made:{n}`) then return end
 local place, at = select(2, kvdb.incr('sequence')), kvdb.now() + n % 7 * 150
 kvdb.set(`made:{n}`, place)

@@ -41,6 +41,10 @@ impl World {
         }
         self.restores += 1;
         let key = output.stdout.split_whitespace().last();
+        // A copy serves its app only once it is enabled.
+        let enable = ["bucket", "change", name, "--enable", "--key", key.unwrap_or_default()];
+        let enabled = self.run(self.inspector.command(1).args(enable));
+        Invariant::Recovers.check(enabled.success, || enabled.stderr)?;
         self.record.identify(&read_state(&self.inspector, 1, name, key).await).map(Ok)
     }
 

@@ -150,7 +150,8 @@ fn violations(run: &Run) -> Vec<Violation> {
 }
 
 fn unknown(run: &Run) -> Vec<String> {
-    let mut lines = Vec::new();
+    // These come first, because they are the usual cause of the others.
+    let mut lines = run.troubles.clone();
     for verdict in &run.verdicts {
         if let Finding::Unknown { why } = &verdict.finding {
             lines.push(format!("{} of {}: {why}", verdict.checker, verdict.workload));
@@ -161,7 +162,6 @@ fn unknown(run: &Run) -> Vec<String> {
             lines.push(format!("{} ({}) was not undone: {why}", fault.kind, fault.what));
         }
     }
-    lines.extend(run.troubles.iter().cloned());
     if run.verdicts.is_empty() {
         lines.push("nobody judged the run".to_owned());
     }
