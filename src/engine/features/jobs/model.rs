@@ -212,12 +212,6 @@ impl Job {
         self.repeat.is_some()
     }
 
-    /// The scheduled time of its next run. An early run of a repeating job is an extra one, so it must not pass for the
-    /// occurrence that is still to come.
-    pub(super) fn occurrence(&self) -> u64 {
-        if self.repeats() { self.due.min(self.wake) } else { self.due }
-    }
-
     /// Returns true if a receiver may have seen its request.
     pub(super) fn has_started(&self) -> bool {
         self.first_claim.is_some() || matches!(self.work, Work::Script { response: Some(_), .. })

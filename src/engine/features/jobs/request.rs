@@ -33,13 +33,12 @@ pub enum Action {
 impl Action {
     /// The next step of a job that is due.
     pub fn of(id: &JobId, job: Job, batch: &Arc<BatchTime>) -> Self {
-        let due = job.occurrence();
         let Work::Script { script, args, response } = job.work else { return Action::Claim };
         let context = JobContext {
             id: id.to_string(),
             args,
             route: job.route,
-            due,
+            due: job.due,
             attempt: job.attempts.saturating_add(1),
             response,
             secrets: Vec::new(),

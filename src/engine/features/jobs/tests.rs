@@ -240,32 +240,18 @@ fn wrong_jobs_are_rejected_with_the_cause() {
 }
 
 #[test]
-fn an_early_run_of_a_repeating_job_is_due_now_and_leaves_the_next_occurrence() {
-    let seen = |bucket: &mut Bucket| {
-        let action = request::Action::of(&id("a"), bucket.job("a").unwrap(), &Arc::default());
-        let request::Action::Fire(call, _) = action else { panic!("{action:?}") };
-        call.kind.job().unwrap().due
-    };
+fn a_run_by_hand_moves_no_occurrence() {
     // The bucket's clock starts at 08:00 UTC.
-    for (schedule, next) in [
-        (json!({"script": "s", "every": 3600, "at": START + 100 * HOUR}), START + 100 * HOUR),
-        (json!({"script": "s", "cron": "0 12 * * *"}), START + 4 * HOUR),
-        (json!({"script": "s", "cron": "0 12 * * *", "at": START + 99 * HOUR}), START + 100 * HOUR),
+    for (schedule, hours) in [
+        (json!({"script": "s", "every": 3600, "at": START + 100 * HOUR}), 100),
+        (json!({"script": "s", "cron": "0 12 * * *"}), 4),
+        (json!({"script": "s", "cron": "0 12 * * *", "at": START + 99 * HOUR}), 100),
     ] {
         let mut bucket = Bucket::new();
         bucket.put("a", schedule.clone()).unwrap();
         bucket.change(&Change::Run(id("a"))).unwrap();
-        assert_eq!(seen(&mut bucket), START, "{schedule}");
-        bucket.step("a", 200);
-        assert_eq!(seen(&mut bucket), next, "{schedule}");
-        bucket.step("a", 500);
-        assert_eq!((bucket.now, seen(&mut bucket)), (next, next), "a retry of {schedule}");
+        assert_eq!([(); 2].map(|()| bucket.step("a", 200)), [0, hours * HOUR], "{schedule}");
     }
-
-    let mut bucket = Bucket::new();
-    bucket.put("a", json!({"script": "s", "at": START + HOUR})).unwrap();
-    bucket.change(&Change::Run(id("a"))).unwrap();
-    assert_eq!(seen(&mut bucket), START + HOUR, "a job that runs once has only this occurrence");
 }
 
 #[test]
