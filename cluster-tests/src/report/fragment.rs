@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::history::{Micros, Operation, Run};
 
@@ -41,7 +41,7 @@ const WIDTH_MIN: f64 = 900.0;
 const TICK: f64 = 84.0;
 
 /// Draws the operations with these ids, and lists them.
-pub(super) fn html(run: &Run, ids: &[u64]) -> Markup {
+pub(super) fn html(run: &Run, ids: &[u64]) -> Html {
     let named: BTreeSet<u64> = ids.iter().copied().collect();
     if named.is_empty() {
         return html! { p.quiet { "The verdict names no operation." } };
@@ -60,9 +60,9 @@ pub(super) fn html(run: &Run, ids: &[u64]) -> Markup {
     }
 }
 
-fn drawing(operations: &[&Operation]) -> Markup {
+fn drawing(operations: &[&Operation]) -> Html {
     if operations.is_empty() {
-        return Markup::default();
+        return Html::default();
     }
     let layout = Layout::of(operations);
     let (width, height) = (format!("{:.0}", layout.width), format!("{:.0}", layout.height()));
@@ -117,7 +117,7 @@ impl Layout {
     }
 
     /// A line at each moment, with its time if there is room.
-    fn moments(&self) -> Markup {
+    fn moments(&self) -> Html {
         let (top, bottom) = (TOP - 6.0, self.height());
         let mut free = 0.0;
         let mut has_room = |x: f64| {
@@ -137,7 +137,7 @@ impl Layout {
         }
     }
 
-    fn names(&self) -> Markup {
+    fn names(&self) -> Html {
         html! {
             @for client in self.lanes.keys() {
                 text.name x=(LEFT - 14.0) y=(px(self.y(*client) + HEIGHT - 3.0)) text-anchor="end" {
@@ -147,7 +147,7 @@ impl Layout {
         }
     }
 
-    fn bar(&self, operation: &Operation) -> Markup {
+    fn bar(&self, operation: &Operation) -> Html {
         let (x, y) = (self.x(operation.began), self.y(operation.client));
         let width = (self.x(operation.ended) - x).max(4.0);
         let (above, below) = labels(operation);
@@ -164,9 +164,9 @@ impl Layout {
     }
 
     /// The dashed part of a call that may take effect later.
-    fn open_end(&self, operation: &Operation, from: f64, y: f64) -> Markup {
+    fn open_end(&self, operation: &Operation, from: f64, y: f64) -> Html {
         if Class::of(operation) != Class::Unknown {
-            return Markup::default();
+            return Html::default();
         }
         let (low, edge) = (y + HEIGHT, self.width);
         let line = format!("M{from:.1} {y:.1}H{edge:.1}M{from:.1} {low:.1}H{edge:.1}");
@@ -229,7 +229,7 @@ fn precise(time: Micros) -> String {
     format!("{}.{:06} s", time / 1_000_000, time % 1_000_000)
 }
 
-fn listing(operations: &[&Operation]) -> Markup {
+fn listing(operations: &[&Operation]) -> Html {
     let heads = ["#id", "#client", "#node", "asked", "came of it", "#began", "#ended", "#took"];
     let mut table = Table::new(&heads);
     for operation in operations.iter().take(LISTED_MAX) {
@@ -252,12 +252,12 @@ fn listing(operations: &[&Operation]) -> Markup {
     }
 }
 
-fn missing(operations: &[&Operation], mut named: BTreeSet<u64>) -> Markup {
+fn missing(operations: &[&Operation], mut named: BTreeSet<u64>) -> Html {
     for operation in operations {
         named.remove(&operation.id);
     }
     if named.is_empty() {
-        return Markup::default();
+        return Html::default();
     }
     let ids: Vec<String> = named.iter().take(LISTED_MAX).map(u64::to_string).collect();
     html! { p.bad { "Named by the verdict, but not in the history: " (ids.join(", ")) "." } }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::figures::{clip, count, counted, duration, utc};
 use super::groups::Group;
@@ -33,7 +33,7 @@ pub(super) fn html(runs: &[Summary]) -> String {
     document(&format!("kvdb campaign: {totals}"), &body)
 }
 
-fn head(runs: &[Summary], totals: &Totals) -> Markup {
+fn head(runs: &[Summary], totals: &Totals) -> Html {
     let (class, words) = match runs {
         [] => ("open", "No run yet".to_owned()),
         _ => {
@@ -64,7 +64,7 @@ fn head(runs: &[Summary], totals: &Totals) -> Markup {
 }
 
 /// Every violation of every run, in full.
-fn violations(runs: &[Summary]) -> Markup {
+fn violations(runs: &[Summary]) -> Html {
     let mut table = Table::new(&["run", "checker", "workload", "what"]);
     for run in runs {
         for (number, violation) in (1..).zip(&run.violations) {
@@ -81,7 +81,7 @@ fn violations(runs: &[Summary]) -> Markup {
 }
 
 /// The reasons why runs without a violation did not pass.
-fn unknown(runs: &[Summary]) -> Markup {
+fn unknown(runs: &[Summary]) -> Html {
     let all = || runs.iter().flat_map(|run| run.unknown.iter().map(move |line| (run, line)));
     let more = all().count().saturating_sub(UNKNOWN_MAX);
     let mut table = Table::new(&["run", "why"]);
@@ -96,7 +96,7 @@ fn unknown(runs: &[Summary]) -> Markup {
 }
 
 /// The runs in the order of the campaign.
-fn list(runs: &[Summary]) -> Markup {
+fn list(runs: &[Summary]) -> Html {
     let heads = [
         "run",
         "result",
@@ -117,7 +117,7 @@ fn list(runs: &[Summary]) -> Markup {
     section("runs", "Runs", &table.html("No run yet."))
 }
 
-fn run_row(run: &Summary) -> [Markup; 11] {
+fn run_row(run: &Summary) -> [Html; 11] {
     let figure = |number: usize, class: &str| {
         let class = if number == 0 { "nil" } else { class };
         html! { span class=(class) { (count(number as u64)) } }
@@ -145,12 +145,12 @@ fn run_row(run: &Summary) -> [Markup; 11] {
 }
 
 /// The name of a run on one line, with a link to its page.
-fn name(run: &Summary) -> Markup {
+fn name(run: &Summary) -> Html {
     html! { span.kind { a href=(page::address(&run.name)) { (run.name) } } }
 }
 
 /// The number of confirmed faults of each kind, and of runs that had them.
-fn kinds(runs: &[Summary]) -> Markup {
+fn kinds(runs: &[Summary]) -> Html {
     let kinds = by_kind(runs);
     let most = kinds.values().map(|(faults, _)| faults.confirmed).max().unwrap_or(0).max(1);
     let heads = ["kind", "strikes", "#confirmed", "", "#not confirmed", "#runs with it"];
@@ -185,7 +185,7 @@ fn by_kind(runs: &[Summary]) -> BTreeMap<(Group, &str), (FaultCount, u64)> {
     kinds
 }
 
-fn bar(group: Group, part: f64) -> Markup {
+fn bar(group: Group, part: f64) -> Html {
     let (class, style) =
         (format!("gauge {}", group.name()), format!("width: {:.0}%", part * 100.0));
     html! {
@@ -194,10 +194,10 @@ fn bar(group: Group, part: f64) -> Markup {
 }
 
 /// The number of confirmed faults of each kind in each run: a column for each kind.
-fn matrix(runs: &[Summary]) -> Markup {
+fn matrix(runs: &[Summary]) -> Html {
     let kinds: Vec<(Group, &str)> = by_kind(runs).into_keys().collect();
     if kinds.is_empty() {
-        return Markup::default();
+        return Html::default();
     }
     let table = html! {
         div.scroll {
@@ -224,7 +224,7 @@ fn matrix(runs: &[Summary]) -> Markup {
 }
 
 /// A number on the colour of its group; nothing if the kind was not tried.
-fn cell(group: Group, faults: Option<&FaultCount>) -> Markup {
+fn cell(group: Group, faults: Option<&FaultCount>) -> Html {
     match faults {
         None => html! { td {} },
         Some(FaultCount { confirmed: 0, .. }) => html! { td.nil { "0" } },

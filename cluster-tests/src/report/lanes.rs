@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::history::{FaultRecord, Micros, Run};
 
@@ -57,7 +57,7 @@ impl<'a> Lanes<'a> {
     }
 
     /// Draws the lanes below `top`.
-    pub(super) fn html(&self, axis: Axis, top: f64) -> Markup {
+    pub(super) fn html(&self, axis: Axis, top: f64) -> Html {
         let note = match (self.lanes.is_empty(), self.left_out) {
             (true, _) => "Faults: none".to_owned(),
             (false, 0) => "Faults".to_owned(),
@@ -72,7 +72,7 @@ impl<'a> Lanes<'a> {
     }
 }
 
-fn lane(axis: Axis, y: f64, group: Group, kind: &str, faults: &[&FaultRecord]) -> Markup {
+fn lane(axis: Axis, y: f64, group: Group, kind: &str, faults: &[&FaultRecord]) -> Html {
     let (from, to, line) = (axis.x(0), axis.x(Micros::MAX), y + HEIGHT / 2.0);
     html! {
         text.tick x=(px(from - 8.0)) y=(px(y + HEIGHT - 2.0)) text-anchor="end" { (clip(kind, NAME)) }
@@ -81,7 +81,7 @@ fn lane(axis: Axis, y: f64, group: Group, kind: &str, faults: &[&FaultRecord]) -
     }
 }
 
-fn bar(axis: Axis, y: f64, group: Group, fault: &FaultRecord) -> Markup {
+fn bar(axis: Axis, y: f64, group: Group, fault: &FaultRecord) -> Html {
     let (x, width) = stretch(axis, fault.began, fault.ended);
     let hollow = if fault.confirmed.is_err() { " hollow" } else { "" };
     let stuck = if fault.undo_failed.is_some() { " stuck" } else { "" };
@@ -111,7 +111,7 @@ fn stretch(axis: Axis, began: Micros, ended: Micros) -> (f64, f64) {
 
 /// Translucent bands behind the panels: for each group, the times in which one of its confirmed faults was
 /// present. Bands that touch on the screen are merged.
-pub(super) fn bands(run: &Run, axis: Axis, top: f64, bottom: f64) -> Markup {
+pub(super) fn bands(run: &Run, axis: Axis, top: f64, bottom: f64) -> Html {
     html! {
         @for group in Group::ALL {
             @for (x, width) in merged(run, axis, group) {
@@ -139,7 +139,7 @@ fn merged(run: &Run, axis: Axis, group: Group) -> Vec<(f64, f64)> {
 }
 
 /// The legend of colours, for the groups that a run has faults of.
-pub(super) fn legend<'a>(kinds: impl IntoIterator<Item = &'a str>) -> Markup {
+pub(super) fn legend<'a>(kinds: impl IntoIterator<Item = &'a str>) -> Html {
     let present: Vec<Group> = kinds.into_iter().map(Group::of).collect();
     html! {
         p.legend {

@@ -1,24 +1,24 @@
 //! The frame of a page, its sections and its tables.
 
-use maud::{DOCTYPE, Markup, PreEscaped, Render, html};
+use maud::{DOCTYPE, Html, ToHtml, html};
 
 /// The style of both pages.
 const STYLE: &str = include_str!("style.css");
 
 /// Text as markup. maud escapes it, as it does every text in `html!`.
-pub(super) fn text(text: impl Render) -> Markup {
+pub(super) fn text(text: impl ToHtml) -> Html {
     html! { (text) }
 }
 
 /// Text of any length that may break in any place.
-pub(super) fn long(text: &str) -> Markup {
+pub(super) fn long(text: &str) -> Html {
     html! { span.long { (text) } }
 }
 
 /// A table. A column whose head begins with `#` holds figures, and is set to the right.
 pub(super) struct Table {
     heads: Vec<(String, Option<&'static str>)>,
-    rows: Vec<Markup>,
+    rows: Vec<Html>,
 }
 
 impl Table {
@@ -31,12 +31,12 @@ impl Table {
     }
 
     /// Adds a row: a cell for each head.
-    pub(super) fn row(&mut self, cells: impl IntoIterator<Item = Markup>) {
+    pub(super) fn row(&mut self, cells: impl IntoIterator<Item = Html>) {
         self.row_of(None, cells);
     }
 
     /// Adds a row with a class.
-    pub(super) fn row_of(&mut self, class: Option<&str>, cells: impl IntoIterator<Item = Markup>) {
+    pub(super) fn row_of(&mut self, class: Option<&str>, cells: impl IntoIterator<Item = Html>) {
         let cells = cells.into_iter().zip(&self.heads);
         self.rows.push(html! {
             tr class=[class] {
@@ -46,7 +46,7 @@ impl Table {
     }
 
     /// The table, in a box that scrolls if it is too wide; or `none` if it has no row.
-    pub(super) fn html(self, none: &str) -> Markup {
+    pub(super) fn html(self, none: &str) -> Html {
         if self.rows.is_empty() {
             return html! { p.quiet { (none) } };
         }
@@ -68,7 +68,7 @@ impl Table {
 }
 
 /// A whole page.
-pub(super) fn document(title: &str, body: &Markup) -> String {
+pub(super) fn document(title: &str, body: &Html) -> String {
     let page = html! {
         (DOCTYPE)
         html lang="en" {
@@ -77,7 +77,7 @@ pub(super) fn document(title: &str, body: &Markup) -> String {
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 meta name="color-scheme" content="light dark";
                 title { (title) }
-                style { (PreEscaped(STYLE)) }
+                style { (Html::from_already_escaped_const(STYLE)) }
             }
             body {
                 main { (body) }
@@ -88,7 +88,7 @@ pub(super) fn document(title: &str, body: &Markup) -> String {
 }
 
 /// A part of a page under a heading.
-pub(super) fn section(id: &str, heading: &str, inner: &Markup) -> Markup {
+pub(super) fn section(id: &str, heading: &str, inner: &Html) -> Html {
     html! {
         section id=(id) {
             h2 { (heading) }

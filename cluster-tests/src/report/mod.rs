@@ -16,7 +16,7 @@
 //! - `page`, `sections`, `index`: the pages; `files`: the files on disk.
 //!
 //! Invariants:
-//! - Text reaches a page only through maud's `html!`, which escapes it. `PreEscaped` is only for the style.
+//! - Text reaches a page only through maud's `html!`, which escapes it. Only the style bypasses that.
 //! - The size of a page is bounded: data that grows with a run is binned, merged or cut, and a cut says so.
 //!   Only violations are always shown in full.
 //! - A run passes only if every rule holds: `Everything held` never stands above a run with an unknown

@@ -1,6 +1,6 @@
 //! The page of a run: first its result, then its events.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::history::{Finding, Run, Verdict};
 
@@ -47,7 +47,7 @@ pub(super) fn class(violations: u64, unknown: u64) -> &'static str {
     }
 }
 
-fn head(run: &Run, summary: &Summary) -> Markup {
+fn head(run: &Run, summary: &Summary) -> Html {
     let totals = Totals::of([summary]);
     let lead = format!(
         "{}, {} of {}, in {}.",
@@ -78,7 +78,7 @@ fn head(run: &Run, summary: &Summary) -> Markup {
 }
 
 /// All verdicts, the worst first.
-fn verdicts(run: &Run) -> Markup {
+fn verdicts(run: &Run) -> Html {
     let mut verdicts: Vec<&Verdict> = run.verdicts.iter().collect();
     verdicts.sort_by_key(|verdict| rank(verdict));
     let mut violation = 0;
@@ -103,7 +103,7 @@ fn rank(verdict: &Verdict) -> u8 {
 }
 
 /// A finding in a cell. A violation links to its evidence; violations are numbered in the order of the run.
-fn finding(verdict: &Verdict, violation: &mut u64) -> Markup {
+fn finding(verdict: &Verdict, violation: &mut u64) -> Html {
     match &verdict.finding {
         Finding::Holds if verdict.checked == 0 => {
             html! { span.open { "held, but there was nothing to judge" } }
@@ -121,14 +121,14 @@ fn finding(verdict: &Verdict, violation: &mut u64) -> Markup {
 }
 
 /// Each violation in full, with the operations that show it.
-fn violations(run: &Run) -> Markup {
+fn violations(run: &Run) -> Html {
     let violated = run.verdicts.iter().filter_map(|verdict| match &verdict.finding {
         Finding::Violated { what, operations } => Some((verdict, what, operations)),
         Finding::Holds | Finding::Unknown { .. } => None,
     });
     let violated: Vec<_> = (1..).zip(violated).collect();
     if violated.is_empty() {
-        return Markup::default();
+        return Html::default();
     }
     let note = "The fewest operations that show it. Left to right is the order of events, not to \
                 scale. A bar goes from the first byte sent to the last received; a dashed one has no \
@@ -151,7 +151,7 @@ fn violations(run: &Run) -> Markup {
     section("violations", "Violations", &inner)
 }
 
-fn timeline(run: &Run) -> Markup {
+fn timeline(run: &Run) -> Html {
     let note = "Each step is the calls that ended in it; a gap in latency is time in which nothing was \
                 done. Point at it for its figures, and at a fault for what it was. Hollow bars were not \
                 confirmed, and count for nothing.";

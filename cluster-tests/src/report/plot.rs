@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::history::{Finding, Micros, Run};
 
@@ -30,7 +30,7 @@ const MARKS_MAX: usize = 50;
 const MARK_ROWS: usize = 6;
 
 /// Draws the timeline.
-pub(super) fn timeline(run: &Run) -> Markup {
+pub(super) fn timeline(run: &Run) -> Html {
     let bins = Bins::of(run);
     let axis = Axis::new(stats::end(run));
     let lanes = Lanes::of(run);
@@ -52,7 +52,7 @@ pub(super) fn timeline(run: &Run) -> Markup {
     }
 }
 
-fn grid(axis: Axis, bottom: f64) -> Markup {
+fn grid(axis: Axis, bottom: f64) -> Html {
     html! {
         @for (time, label) in axis.ticks() {
             @let x = axis.x(time);
@@ -63,7 +63,7 @@ fn grid(axis: Axis, bottom: f64) -> Markup {
 }
 
 /// A line through all panels and lanes for each violation, with its number and a link to it.
-fn marks(run: &Run, axis: Axis, bottom: f64) -> Markup {
+fn marks(run: &Run, axis: Axis, bottom: f64) -> Html {
     let violated = run.verdicts.iter().filter_map(|verdict| match &verdict.finding {
         Finding::Violated { operations, .. } => Some(operations),
         Finding::Holds | Finding::Unknown { .. } => None,
@@ -87,7 +87,7 @@ fn marks(run: &Run, axis: Axis, bottom: f64) -> Markup {
 }
 
 /// The frame of a panel: its name, and lines at some values with their labels.
-fn panel(name: &str, at: &Range<f64>, lines: &[(f64, String)]) -> Markup {
+fn panel(name: &str, at: &Range<f64>, lines: &[(f64, String)]) -> Html {
     html! {
         text.name x=(LEFT) y=(at.start - 10.0) { (name) }
         @for (y, label) in lines {
@@ -106,7 +106,7 @@ fn decades(bins: &Bins) -> (f64, f64) {
     (floor, (high as f64).log10().ceil().max(floor + 1.0))
 }
 
-fn latency(bins: &Bins, axis: Axis) -> Markup {
+fn latency(bins: &Bins, axis: Axis) -> Html {
     let (floor, ceiling) = decades(bins);
     let y = |exponent: f64| {
         let part = (exponent - floor) / (ceiling - floor);
@@ -136,7 +136,7 @@ fn decade(power: i32) -> String {
     format!("{} {unit}", count(10_u64.pow(u32::try_from(over).unwrap_or(0))))
 }
 
-fn throughput(bins: &Bins, axis: Axis) -> Markup {
+fn throughput(bins: &Bins, axis: Axis) -> Html {
     let most = bins.bins.iter().map(|bin| bins.per_second(bin.done)).fold(1.0, f64::max);
     let top = nice(most);
     let at = |bin: &Bin| Some(scaled(&DONE, bins.per_second(bin.done), top));
@@ -147,7 +147,7 @@ fn throughput(bins: &Bins, axis: Axis) -> Markup {
 }
 
 /// Refused calls and, on top of them, calls of unknown outcome.
-fn not_done(bins: &Bins, axis: Axis) -> Markup {
+fn not_done(bins: &Bins, axis: Axis) -> Html {
     let both = |bin: &Bin| bins.per_second(bin.refused + bin.unknown);
     let top = nice(bins.bins.iter().map(both).fold(1.0, f64::max));
     let some = |value: f64| (value > 0.0).then(|| scaled(&NOT_DONE, value, top));
@@ -163,7 +163,7 @@ fn not_done(bins: &Bins, axis: Axis) -> Markup {
 }
 
 /// The legend of a panel, at its upper right.
-fn key(at: &Range<f64>, entries: &[(&str, &str)]) -> Markup {
+fn key(at: &Range<f64>, entries: &[(&str, &str)]) -> Html {
     html! {
         @for (index, (class, label)) in entries.iter().enumerate() {
             @let x = RIGHT - 80.0 * (entries.len() - index) as f64;
@@ -190,7 +190,7 @@ fn scaled(at: &Range<f64>, value: f64, top: f64) -> f64 {
     at.end - (at.end - at.start) * (value / top).clamp(0.0, 1.0)
 }
 
-fn path(class: &str, d: &str) -> Markup {
+fn path(class: &str, d: &str) -> Html {
     html! { path class=(class) d=(d) {} }
 }
 
@@ -225,7 +225,7 @@ fn spans(bins: &Bins, axis: Axis) -> impl Iterator<Item = (f64, f64, &Bin)> {
 }
 
 /// A transparent column over each bin, with its figures as the title.
-fn hovers(bins: &Bins, axis: Axis) -> Markup {
+fn hovers(bins: &Bins, axis: Axis) -> Html {
     let (top, height) = (LATENCY.start, NOT_DONE.end - LATENCY.start);
     html! {
         @for (index, (from, to, bin)) in (0..).zip(spans(bins, axis)) {

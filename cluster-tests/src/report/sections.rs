@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::history::{Dump, FaultRecord, Micros, Operation, Outcome, Run};
 
@@ -21,7 +21,7 @@ const REASONS_COUNTED: usize = 10_000;
 const REASON: usize = 240;
 
 /// Calls by workload and outcome.
-pub(super) fn operations(run: &Run) -> Markup {
+pub(super) fn operations(run: &Run) -> Html {
     let heads = [
         "workload",
         "#calls",
@@ -50,7 +50,7 @@ pub(super) fn operations(run: &Run) -> Markup {
     section("operations", "Operations", &inner)
 }
 
-fn tally(workload: &str, tally: &Tally) -> Vec<Markup> {
+fn tally(workload: &str, tally: &Tally) -> Vec<Html> {
     let counts = [
         tally.all(),
         tally.done,
@@ -71,7 +71,7 @@ fn tally(workload: &str, tally: &Tally) -> Vec<Markup> {
 }
 
 /// The most frequent reasons why calls were refused or are unknown.
-pub(super) fn reasons(run: &Run) -> Markup {
+pub(super) fn reasons(run: &Run) -> Html {
     let mut counts: BTreeMap<(&str, &str), u64> = BTreeMap::new();
     for operation in &run.operations {
         let Some(reason) = reason(operation) else { continue };
@@ -103,7 +103,7 @@ fn reason(operation: &Operation) -> Option<(&'static str, &str)> {
 }
 
 /// All faults in the order in which they began.
-pub(super) fn faults(run: &Run) -> Markup {
+pub(super) fn faults(run: &Run) -> Html {
     let mut faults: Vec<&FaultRecord> = run.faults.iter().collect();
     faults.sort_by_key(|fault| fault.began);
     let mut table = Table::new(&["kind", "what", "#began", "#lasted", "shown by", "undone"]);
@@ -126,18 +126,18 @@ pub(super) fn faults(run: &Run) -> Markup {
 }
 
 /// A kind with the colour of its group.
-pub(super) fn kind(kind: &str) -> Markup {
+pub(super) fn kind(kind: &str) -> Html {
     html! { span.kind { i class=(format!("swatch {}", Group::of(kind).name())) {} (kind) } }
 }
 
-fn shown(fault: &FaultRecord) -> Markup {
+fn shown(fault: &FaultRecord) -> Html {
     match &fault.confirmed {
         Ok(evidence) => long(evidence),
         Err(why) => html! { span.open { "not confirmed:" } " " (long(why)) },
     }
 }
 
-fn undone(fault: &FaultRecord) -> Markup {
+fn undone(fault: &FaultRecord) -> Html {
     match &fault.undo_failed {
         None => html! { span.nil { "yes" } },
         Some(why) => html! { span.bad.long { "failed: " (why) } },
@@ -145,16 +145,16 @@ fn undone(fault: &FaultRecord) -> Markup {
 }
 
 /// The troubles that the harness noticed; empty if there are none.
-pub(super) fn troubles(run: &Run) -> Markup {
+pub(super) fn troubles(run: &Run) -> Html {
     if run.troubles.is_empty() {
-        return Markup::default();
+        return Html::default();
     }
     let inner = html! { ul.open { @for trouble in &run.troubles { li.long { (trouble) } } } };
     section("troubles", "Troubles of the harness", &inner)
 }
 
 /// The rows of every node at the end.
-pub(super) fn dumps(run: &Run) -> Markup {
+pub(super) fn dumps(run: &Run) -> Html {
     let mut table = Table::new(&["#node", "#applied index", "digest", "rows"]);
     for dump in &run.dumps {
         table.row([
@@ -174,14 +174,14 @@ fn rows(dump: &Dump) -> String {
 }
 
 /// Says if digests of one applied index are the same.
-fn agreement(dumps: &[Dump]) -> Markup {
+fn agreement(dumps: &[Dump]) -> Html {
     let mut at: BTreeMap<u64, &str> = BTreeMap::new();
     let mut same = true;
     for dump in dumps {
         same &= *at.entry(dump.applied_index).or_insert(&dump.digest) == dump.digest;
     }
     let (class, text) = match (same, at.len()) {
-        (_, 0) => return Markup::default(),
+        (_, 0) => return Html::default(),
         (false, _) => ("bad", "Nodes at the same applied index have different digests."),
         (true, 1) => ("good", "All nodes are at the same applied index, with the same digest."),
         (true, _) => ("open", "Nodes are at different indexes: not all can be compared."),
@@ -190,7 +190,7 @@ fn agreement(dumps: &[Dump]) -> Markup {
 }
 
 /// The command that repeats the run.
-pub(super) fn replay(run: &Run) -> Markup {
+pub(super) fn replay(run: &Run) -> Html {
     let note = "The schedule and the clients' choices are drawn from the seed; timing is the machine's. \
                 The history is in history.jsonl, everything else in run.json: both can be judged again \
                 without the cluster.";
