@@ -14,5 +14,5 @@ export KVDB_BIN="${KVDB_BIN:-$target/debug/kvdb}"
 case $KVDB_BIN in /*) ;; *) [ ! -f "$KVDB_BIN" ] || KVDB_BIN=$PWD/$KVDB_BIN ;; esac
 export KVDB_MUTANTS_BIN="$target/mutants/debug/kvdb"
 
-previous=$(printf '%s\n' cluster-tests/tests/released/[0-9]* | sed 's|.*/||' | sort -V | tail -n 1)
+previous=$(basename "$(dirname cluster-tests/tests/released/*/commit)")
 export KVDB_RELEASED="${KVDB_RELEASED:-$KVDB_CACHE/released/kvdb-$previous}"

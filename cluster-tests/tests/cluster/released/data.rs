@@ -13,7 +13,7 @@ use cluster_tests::wait::{self, holds};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{FLOOR, latest, names_in, path, since, unpack};
+use super::{data_of, latest, names_in, path, since, unpack, version_on};
 use crate::commands::run_transcript;
 
 /// Keeps the answers that are recorded for repeated calls until 2036.
@@ -38,13 +38,6 @@ struct Exchange {
     answer: String,
 }
 
-/// The folder with the data that a release wrote.
-fn data_of(release: &str) -> PathBuf {
-    let folder = path(release, "");
-    let name = names_in(&folder).into_iter().find(|name| name.starts_with("format-"));
-    folder.join(name.unwrap_or_else(|| panic!("release {release} has no data")))
-}
-
 fn read(file: &Path) -> String {
     std::fs::read_to_string(file).unwrap_or_else(|e| panic!("{}: {e}", file.display()))
 }
@@ -60,7 +53,7 @@ async fn opens_whole(release: &str) {
     scenario.phase(&format!("start a node on the data of {release}"));
     unpack(scenario.dir(), &data.join("data.tar.gz"));
     let mut cluster = start(&scenario).await;
-    assert_eq!(cluster.metric(1, "kvdb_cluster_version").await, Some(FLOOR));
+    assert_eq!(cluster.metric(1, "kvdb_cluster_version").await, Some(version_on(release)));
     check_responses(&cluster, 1, &reads).await;
 
     scenario.phase("kill it and start it again");
@@ -95,7 +88,7 @@ async fn restores_whole(release: &str, archive: &str, options: &[&str]) {
         assert!(output.status.success(), "{args}: {output:?}");
     }
     let cluster = start(&scenario).await;
-    assert_eq!(cluster.metric(1, "kvdb_cluster_version").await, Some(FLOOR));
+    assert_eq!(cluster.metric(1, "kvdb_cluster_version").await, Some(version_on(release)));
     // A restore moves each bucket to a new revision. The versions of its keys stay.
     let policy = cluster.http.call("GET", cluster.at(1, "/shopa?policy"));
     let policy = policy.header("Authorization", "Bearer s3").send().await.ok().unwrap();

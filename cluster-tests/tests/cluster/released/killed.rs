@@ -10,7 +10,7 @@ use cluster_tests::scenario::Scenario;
 use cluster_tests::wait::{self, holds};
 use futures::future::join_all;
 
-use super::{FLOOR, path, since, unpack};
+use super::{path, since, unpack, version_on};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -19,6 +19,7 @@ pub(crate) struct Killed {
     pub(crate) cluster: Cluster,
     shim: NodeShim,
     acknowledged: String,
+    version: u64,
     scenario: Scenario,
 }
 
@@ -33,16 +34,16 @@ impl Killed {
         let places = (1..=3).map(|id| shim.place(id, dir.join(format!("node-{id}")))).collect();
         let cluster = Cluster::prepare_at(&Launch::of(3), dir.join("logs"), places);
         let acknowledged = std::fs::read_to_string(dir.join("acknowledged.txt")).unwrap();
-        Killed { cluster, shim, acknowledged, scenario }
+        Killed { cluster, shim, acknowledged, version: version_on(release), scenario }
     }
 
-    /// Waits until these nodes are ready. Each must then have the raised version and every acknowledged write, and take another.
+    /// Waits until these nodes are ready. Each must then have the right version and every acknowledged write, and take another.
     pub(crate) async fn check(&self, ids: &[u64]) {
         let cluster = &self.cluster;
         for id in ids {
             self.scenario.phase(&format!("the data of node {id}"));
             wait::until("a ready node", PATIENCE, async || cluster.try_node_ready(*id).await).await;
-            assert_eq!(cluster.metric(*id, "kvdb_cluster_version").await, Some(FLOOR));
+            assert_eq!(cluster.metric(*id, "kvdb_cluster_version").await, Some(self.version));
             let list = cluster.http.get(cluster.at(*id, "/ledger/?values=true"));
             let list = list.must(PATIENCE).await.text();
             let stored: BTreeSet<_> = list.lines().map(|line| line.replacen('=', " ", 1)).collect();

@@ -33,6 +33,19 @@ fn latest() -> &'static str {
     RELEASES.last().unwrap()
 }
 
+/// The folder with the data that a release wrote.
+fn data_of(release: &str) -> PathBuf {
+    let folder = path(release, "");
+    let name = names_in(&folder).into_iter().find(|name| name.starts_with("format-"));
+    folder.join(name.unwrap_or_else(|| panic!("release {release} has no data")))
+}
+
+/// The cluster version by which a node works on the data of a release. It must not raise one from the floor on.
+fn version_on(release: &str) -> u64 {
+    let folder = data_of(release).file_name().unwrap().to_str().unwrap().to_owned();
+    folder.split_once("-version-").map_or(FLOOR, |(_, own)| FLOOR.max(own.parse().unwrap()))
+}
+
 /// The sorted names of a folder's entries.
 pub(crate) fn names_in(folder: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(folder).unwrap();
