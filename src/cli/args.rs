@@ -199,7 +199,7 @@ pub(super) enum ClientCommand {
     /// Show who holds each lock, and who waits for it.
     #[command(after_help = coordination::LOCKS_EXAMPLES)]
     Locks(coordination::Selection),
-    /// List, create, retry, cancel and pause the jobs of an app.
+    /// List, put, run, cancel and pause the jobs of an app.
     #[command(subcommand)]
     Job(JobCommand),
     /// Set, list and remove the secrets of an app.
