@@ -31,7 +31,7 @@ pub(super) fn script_time_ms(speed: DiskSpeed) -> u64 {
 }
 
 /// Returns true if a request that is back from the disk waits for its bucket's commit in flight, and then runs with those that have
-/// come back meanwhile. With a commit for each, three nodes lose 7% on a slow disk, and 11% on a fast one (`disk-three`).
+/// come back meanwhile. With a commit for each, three nodes lose up to 11% (`disk-three`), and on some machines nothing.
 pub(super) fn waits_for_commit(is_distant: bool) -> bool {
     !is_distant
 }
