@@ -3,13 +3,16 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read, Seek};
+use std::io::{self, BufRead, BufReader, Read};
+use std::os::unix::fs::FileExt;
+use std::sync::{Arc, OnceLock};
 
 use kvdb_engine::clock::wall_ms;
 use kvdb_engine::values::limits::{BATCH_OPERATIONS_MAX, TTL_SECONDS_MAX};
 use kvdb_rows::kv::Key;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
+use xxhash_rust::xxh3::Xxh3;
 
 use super::decoded::decode;
 use super::duplicates::{Duplicates, Repeats};
@@ -25,17 +28,37 @@ const BATCH_ROWS_MAX: usize = BATCH_OPERATIONS_MAX / 2;
 const BATCH_BYTES: usize = 1 << 20;
 /// The bytes in which the format and the header are looked for.
 const OPENING_BYTES: u64 = 256 << 10;
+const CHANGED: &str = "it has changed meanwhile";
 
 pub(super) struct Input {
     name: String,
-    file: File,
+    file: Arc<File>,
     layout: Layout,
+    /// The digest of the first whole pass. The others must read the bytes that it has checked.
+    digest: OnceLock<u64>,
+}
+
+/// Reads the file for one pass. It has its own offset, because the thread of an abandoned pass may still be reading.
+struct Pass {
+    file: Arc<File>,
+    offset: u64,
+    hasher: Xxh3,
+}
+
+impl Read for Pass {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.file.read_at(buffer, self.offset)?;
+        self.offset += read as u64;
+        self.hasher.update(buffer.split_at(read).0);
+        Ok(read)
+    }
 }
 
 /// The findings of a whole pass.
 pub(super) struct Findings {
     pub(super) remarks: Vec<String>,
     pub(super) duplicates: Option<Repeats>,
+    digest: u64,
 }
 
 /// The batches of one pass.
@@ -69,7 +92,8 @@ impl Input {
             Some("jsonl" | "ndjson") => Some(Format::Jsonl),
             _ => None,
         };
-        Ok(Input { name, file, layout: Layout { format_of_name: by_extension, ..layout.clone() } })
+        let layout = Layout { format_of_name: by_extension, ..layout.clone() };
+        Ok(Input { name, file: Arc::new(file), layout, digest: OnceLock::new() })
     }
 
     pub(super) fn error(&self, problem: impl Display) -> CliError {
@@ -100,16 +124,12 @@ impl Input {
                 }
             }
         }
-        Err(self.error("it has changed meanwhile"))
+        Err(self.error(CHANGED))
     }
 
     /// Begins a pass.
     pub(super) fn read(&self, finds_duplicates: bool) -> Result<Batches<'_>, CliError> {
-        let file = self
-            .file
-            .try_clone()
-            .and_then(|mut file| file.rewind().map(|()| file))
-            .map_err(|error| self.error(error))?;
+        let mut pass = Pass { file: Arc::clone(&self.file), offset: 0, hasher: Xxh3::new() };
         let duplicates = finds_duplicates
             .then(Duplicates::new)
             .transpose()
@@ -126,7 +146,7 @@ impl Input {
                 duplicates,
                 mistyped: None,
             };
-            parse(file, &layout, &mut batcher)?;
+            parse(&mut pass, &layout, &mut batcher)?;
             batcher.flush()?;
             let remarks = batcher.remarks.iter().map(|(about, count)| format!("{about}: {count}"));
             let remarks = remarks.chain(batcher.mistyped).collect();
@@ -134,7 +154,7 @@ impl Input {
                 .duplicates
                 .map_or(Ok(None), Duplicates::find)
                 .map_err(|error| error.to_string())?;
-            Ok(Findings { remarks, duplicates })
+            Ok(Findings { remarks, duplicates, digest: pass.hasher.digest() })
         });
         Ok(Batches { input: self, batches, parser })
     }
@@ -147,14 +167,15 @@ impl Batches<'_> {
     }
 
     pub(super) async fn finish(self) -> Result<Findings, CliError> {
-        self.parser
-            .await
-            .map_err(|error| self.input.error(error))?
-            .map_err(|problem| self.input.error(problem))
+        let Batches { input, parser, .. } = self;
+        let findings =
+            parser.await.map_err(|error| input.error(error))?.map_err(|why| input.error(why))?;
+        let is_same = *input.digest.get_or_init(|| findings.digest) == findings.digest;
+        if is_same { Ok(findings) } else { Err(input.error(CHANGED)) }
     }
 }
 
-pub(super) fn parse(file: File, layout: &Layout, sink: &mut dyn Sink) -> Result<(), String> {
+pub(super) fn parse(file: impl Read, layout: &Layout, sink: &mut dyn Sink) -> Result<(), String> {
     let mut file = BufReader::new(file);
     let start = file.fill_buf().map_err(|error| error.to_string())?;
     if let Some(problem) = foreign_format(start).filter(|_| layout.encoding.is_none()) {

@@ -96,9 +96,10 @@ impl<'t> Source<'t> {
         }
     }
 
-    /// The current line of the file.
+    /// The line of the last byte that was read. After a bare number, that may be its line end.
     pub(super) fn line(&self) -> u64 {
-        self.in_file(self.streamed.get()).line as u64
+        let Position { line, column } = self.in_file(self.streamed.get());
+        (line - usize::from(column == 0)) as u64
     }
 
     /// Counts bytes that the stream will not see.

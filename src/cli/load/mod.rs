@@ -231,8 +231,7 @@ impl Load {
                 return Err(conflict(tally, row, "the bucket has changed meanwhile: "));
             }
         }
-        batches.finish().await?;
-        if tally.rows > total { Err(input.error("it has changed meanwhile")) } else { Ok(()) }
+        batches.finish().await.map(drop)
     }
 
     fn summary(&self, Tally { rows, new, equal, different, .. }: &Tally) -> String {

@@ -4,7 +4,7 @@ use std::io::{Seek, Write};
 
 use clap::Parser;
 
-use super::input::parse;
+use super::input::{Batches, Input, parse};
 use super::json;
 use super::rows::{Layout, RECORD_BYTES_MAX, Row, Sink};
 use super::template::Template;
@@ -150,6 +150,84 @@ fn json_gives_the_same_rows_and_errors_with_any_buffer() {
                     let shown = text.escape_ascii();
                     assert_eq!(read(format, text, buffer), read(format, text, 1), "{shown}");
                 }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_bare_value_is_rejected_with_its_own_line() {
+    for value in ["null", "7", "true", "\"text\""] {
+        for (format, text) in [
+            ("jsonl", format!("[\"a\",1]\n{value}\n")),
+            ("jsonl", format!("[\"a\",1]\r\n{value}\r\n")),
+            ("json", format!("[[\"a\",1],\n{value}\n]")),
+        ] {
+            let error = load(&format!("--format {format}"), &text).unwrap_err();
+            assert!(error.starts_with("line 2: a record is"), "{text}: {error}");
+        }
+    }
+}
+
+/// More rows than a pass reads ahead.
+const MANY: usize = 4000;
+
+/// A file in each general format, whose values are filled with a letter.
+fn large_files(letter: &str) -> [String; 3] {
+    let value = letter.repeat(1000);
+    let rows = |row: &dyn Fn(usize) -> String| (0..MANY).map(row).collect::<Vec<_>>();
+    let pairs = rows(&|key| format!(r#"{{"key":"{key}","value":"{value}"}}"#));
+    let cells = rows(&|key| format!("{key},{value}\n"));
+    [format!("key,value\n{}", cells.concat()), pairs.join("\n"), format!("[{}]", pairs.join(","))]
+}
+
+fn open(file: &tempfile::NamedTempFile, text: &str) -> Input {
+    std::fs::write(file, text).unwrap();
+    Input::open(file.path().to_str().unwrap(), &Options::parse_from(["load"]).layout).unwrap()
+}
+
+/// Reads a pass to its end, and returns its keys.
+async fn rest_of(mut batches: Batches<'_>) -> Result<Vec<usize>, String> {
+    let mut keys = Vec::new();
+    while let Some(rows) = batches.next().await {
+        keys.extend(
+            rows.iter().map(|row| str::from_utf8(&row.key).unwrap().parse::<usize>().unwrap()),
+        );
+    }
+    batches.finish().await.map(|_| keys).map_err(|error| error.to_string())
+}
+
+#[tokio::test]
+async fn a_pass_that_still_runs_takes_no_bytes_from_the_next() {
+    for text in large_files("a") {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let input = open(&file, &text);
+        let (mut earlier, all) = (input.read(false).unwrap(), Vec::from_iter(0..MANY));
+        let taken = earlier.next().await.unwrap().len();
+        let (rest, later) = tokio::join!(rest_of(earlier), rest_of(input.read(false).unwrap()));
+        assert!(rest.unwrap() == all.split_at(taken).1 && later.unwrap() == all, "{text:.20}");
+    }
+}
+
+#[tokio::test]
+async fn a_pass_fails_if_the_file_is_not_the_one_that_was_checked() {
+    let ([csv, lines, array], [other, ..]) = (large_files("a"), large_files("b"));
+    let shorter = lines.rsplit_once('\n').unwrap().0;
+    for (checked, later, is_same) in [
+        (&csv, other.as_str(), false),
+        (&csv, &format!("{csv}7,more\n"), false),
+        (&lines, shorter, false),
+        (&lines, "", false),
+        (&array, &array, true),
+    ] {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let input = open(&file, checked);
+        rest_of(input.read(true).unwrap()).await.unwrap();
+        std::fs::write(&file, later).unwrap();
+        match rest_of(input.read(false).unwrap()).await {
+            Ok(keys) => assert!(is_same && keys.len() == MANY, "{later:.20}"),
+            Err(error) => {
+                assert!(!is_same && error.ends_with("it has changed meanwhile"), "{error}")
             }
         }
     }
