@@ -144,7 +144,7 @@ impl ServerState {
         }
         let credential = head.credential()?;
         if !self.node.has_admin_key() {
-            let none = "nobody may: the node was started without --admin-key";
+            let none = "this needs the admin key, but the node was started without --admin-key: restart it with one";
             return Err(Error::Forbidden(none.to_owned()));
         }
         if credential.is_none() {
