@@ -291,7 +291,7 @@ fn versions() -> Vec<(String, String)> {
         ("etcd", find_program("etcd")),
         ("Valkey", find_program("valkey-server")),
         ("PostgreSQL", postgres::programs().ok().map(|dir| dir.join("postgres"))),
-        ("Node", find_program("nodejs")),
+        ("Node", find_program("node")),
         ("nginx", find_program("nginx")),
     ];
     let described = programs.into_iter().map(|(name, path)| {

@@ -28,7 +28,7 @@ impl NodeSqlite {
         let port = free_port();
         let mut args = [source, database, data].map(|path| path.display().to_string()).to_vec();
         args.insert(1, port.to_string());
-        let process = Process::start(&require_program("nodejs")?, args, dir.join("log"))?;
+        let process = Process::start(&require_program("node")?, args, dir.join("log"))?;
         let address = format!("127.0.0.1:{port}");
         wait_for("Node 26 or later", READY, || {
             let explain = |error| format!("{error}; {}", process.last_log_line());
