@@ -17,6 +17,7 @@ WITH_FIELDS = {
 }
 NUMBERS = {"default_ttl", "max_keys", "max_bytes", "ttl", "overlap"}
 FLAGS = {"keep_signing_key", "strict", "open_reads", "open_writes", "disabled"}
+CACHE_BUSTER = re.compile(r"t|ts|v|cb|r|_.*|[0-9.]*", re.DOTALL)
 
 
 @schemathesis.hook
@@ -40,10 +41,11 @@ def as_declared(name, value):
 
 @schemathesis.hook
 def filter_failure(_context, failure, case, _response):
-    """Accepts a scalar field of another JSON type if its text is valid: fields are read as those of a form."""
+    """Accepts a cache buster, and a scalar field of another JSON type if its text is valid, as in a form."""
     has_fields = case.operation.label in WITH_FIELDS and isinstance(case.body, dict)
     if not (isinstance(failure, AcceptedNegativeData) and has_fields):
         return True
     body = next(body for body in case.operation.body if body.media_type == case.media_type)
-    declared = {name: as_declared(name, value) for name, value in case.body.items()}
+    fields = {name: value for name, value in case.body.items() if not CACHE_BUSTER.fullmatch(name)}
+    declared = {name: as_declared(name, value) for name, value in fields.items()}
     return body.is_valid(case.body) or not body.is_valid(declared)

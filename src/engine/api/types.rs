@@ -547,6 +547,7 @@ pub struct ScriptFailure {
 
 /// The body of `POST /-/cluster/members`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 pub struct AddMember {
     /// Peer address of the new node, HOST:PORT.
     pub peer_addr: String,
@@ -554,6 +555,7 @@ pub struct AddMember {
 
 /// The body of `POST /-/cluster/leader`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 pub struct TransferLeader {
     /// Node id of the voter that becomes the leader.
     pub to: u64,

@@ -76,8 +76,16 @@ fn build() -> Value {
         "schemas": { "Index": { "title": "IndexInfo" } },
     });
     merge(&mut document, &json!({ "components": components }));
+    merge(&mut document, &json!({ "components": { "schemas": closed_bodies() } }));
     widen_integers(&mut document);
     document
+}
+
+/// Declares that a request's body has no further fields, because a write rejects those.
+fn closed_bodies() -> Value {
+    let bodies = endpoints::all().flat_map(|endpoint| endpoint.body).map(|media| media.schema);
+    let with_fields = bodies.filter(|(_, schema)| schema().get("properties").is_some());
+    object(with_fields.map(|(name, _)| (name, json!({ "additionalProperties": false }))))
 }
 
 /// Stands for the query parameters that are passed to a script. Its own name is never sent, but must not be `params`,

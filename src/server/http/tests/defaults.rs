@@ -286,6 +286,33 @@ fn no_endpoint_that_writes_ignores_a_parameter() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn no_endpoint_ignores_a_field_of_its_body_and_its_schema_says_so() {
+    let edge =
+        HttpLayer::start(Options { admin_key: "s".parse().ok(), ..Options::default() }).await;
+    let created = edge.send("POST /", &[OWNER, FORM], "id=b&secret_key=s&signing_key=g").await;
+    assert_eq!(created.status, 201);
+    let document: Value =
+        serde_json::from_str(&edge.request("GET /-/openapi.json").await.body).unwrap();
+    let (mut checked, mut wrong) = (0, Vec::new());
+    for endpoint in crate::http::endpoints::all() {
+        let schemas =
+            endpoint.body.iter().map(|media| &document["components"]["schemas"][media.schema.0]);
+        for schema in schemas.filter(|schema| schema.get("properties").is_some()) {
+            let path = endpoint.path.replace("{bucket}", "b").replace("{host}", "a.example");
+            let line = format!("{} {}", endpoint.method, path.replace(['{', '}'], ""));
+            let reply =
+                edge.send(&line, &[OWNER, JSON_BODY], r#"{"restriction":1,"txn":[]}"#).await;
+            let is_rejected = reply.status == 400 && reply.body.contains("`restriction`");
+            if !is_rejected || schema["additionalProperties"] != false {
+                wrong.push(format!("{line}: {}", reply.brief()));
+            }
+            checked += 1;
+        }
+    }
+    assert!(checked > 20 && wrong.is_empty(), "{checked} bodies: {wrong:#?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_url_that_lacks_its_last_part_deletes_nothing() {
     let edge = HttpLayer::private(Environment::default()).await;
     edge.as_owner("PUT /b/k", "1").await;
