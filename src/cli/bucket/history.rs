@@ -39,7 +39,7 @@ pub(crate) async fn print(client: &Client, bucket: &str, prefix: &[u8], last: u6
         }
     };
     if back < last {
-        note("older writes are no longer in the log: only a backup has them");
+        note("older writes have left the log, or precede a restore: only a backup has them");
     }
     let (mut changes, mut is_empty) = (Vec::new(), true);
     while let Some(event) = watch.next().await?.filter(|event| event.name != "end") {

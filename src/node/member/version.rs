@@ -63,7 +63,10 @@ impl Node {
         if self.cluster_version() >= FLOOR {
             return;
         }
-        tracing::warn!("{}", self.unfinalized());
+        tracing::warn!(
+            version = self.cluster_version(),
+            "waiting for cluster version {FLOOR}: a leader of this release raises it, and an older one needs `kvdb cluster version --raise`"
+        );
         // The node holds the sender, so this cannot fail.
         let mut applied = self.database().raft().applied_index();
         let _ = applied.wait_for(|_| self.cluster_version() >= FLOOR).await;
