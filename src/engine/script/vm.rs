@@ -14,9 +14,9 @@ use super::host::Host;
 use super::kind::CallKind;
 use super::limits::{Limits, Watchdog};
 use super::luau::budget::is_out_of_memory;
-use super::luau::compile;
 use super::luau::globals::Loaded;
 use super::luau::sandbox::{Extension, Sandbox};
+use super::luau::{compile, raw};
 use super::messages;
 use super::random::History;
 use super::rejection::{Rejection, with_message};
@@ -183,7 +183,7 @@ impl Instance {
             host.budget.sampler.request();
             host.sample(lua, true);
         }
-        let ended = self.call(function, used + host.budget.limits().memory_bytes);
+        let ended = self.call(host, function, used + host.budget.limits().memory_bytes);
         let ended = ended.map_err(|error| host.budget.classify(lua, error));
         let cost = host.budget.cost(lua.used_memory());
         let fatal = host.budget.end();
@@ -221,10 +221,17 @@ impl Instance {
     }
 
     /// Runs the function with new globals and the memory limit.
-    fn call(&self, function: &Loaded, memory_limit: usize) -> mlua::Result<(Value, Value)> {
+    fn call(
+        &self,
+        host: &Host,
+        function: &Loaded,
+        memory_limit: usize,
+    ) -> mlua::Result<(Value, Value)> {
         let lua = &self.sandbox.lua;
         lua.set_memory_limit(memory_limit)?;
-        let ended = self.sandbox.globals.run(lua, function, ());
+        let ended = self.sandbox.globals.run(lua, function, |function| {
+            raw::call_observed(lua, function, || host.budget.note_location(lua))
+        });
         lua.set_memory_limit(0)?;
         ended
     }

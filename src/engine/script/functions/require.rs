@@ -79,7 +79,8 @@ fn script_module(host: &Host, lua: &Lua, globals: &Globals, given: Value) -> mlu
     let evaluate = || {
         let function = load(host, lua, &name, &script)?;
         host.session()?.modules.begin(&name, Arc::clone(&script));
-        let result = globals.run(lua, &function, &given).map(|result| match result {
+        let result = globals.run(lua, &function, |function| function.call(&given));
+        let result = result.map(|result| match result {
             Value::Nil => Value::Boolean(true),
             result => result,
         });

@@ -64,7 +64,7 @@ pub(crate) struct Budget {
     stopped: Cell<bool>,
     /// The error that ended the call.
     fatal: RefCell<Option<Error>>,
-    /// The line of the script that met a limit, or was last seen near the limit of memory.
+    /// The line of the script at which the call failed.
     place: RefCell<Option<String>>,
     watchdog: RefCell<Option<Rc<dyn Watchdog>>>,
     pub(in crate::script) sampler: Sampler,
@@ -184,7 +184,7 @@ impl Budget {
         if used > self.collect_bytes.get() {
             // The next iteration of a loop may reach the same size, and needs another collection.
             self.last_step.set(NO_STEP);
-            self.collect_garbage(lua)?;
+            self.collect_garbage(lua).inspect_err(|_| self.note_location(lua))?;
         }
         self.spend(1, weight).inspect_err(|_| self.note_location(lua))?;
         Ok(VmState::Continue)
@@ -192,7 +192,6 @@ impl Budget {
 
     /// Collects garbage, and asks the watchdog afterwards, as this takes time.
     fn collect_garbage(&self, lua: &Lua) -> mlua::Result<()> {
-        self.note_location(lua);
         // mlua clears the interrupted frame to raise an error, so the script must not continue.
         lua.gc_collect().map_err(|_| self.out_of_memory())?;
         let (used, max) = (lua.used_memory(), self.limits.memory_bytes);
@@ -202,9 +201,9 @@ impl Budget {
         Ok(())
     }
 
-    /// Notes the line of the script, for the message of a limit.
+    /// Notes the line of a script that is failing, for the message of a limit. Only the first line counts.
     pub(in crate::script) fn note_location(&self, lua: &Lua) {
-        *self.place.borrow_mut() = stack::script_line(lua);
+        self.place.replace_with(|place| place.take().or_else(|| stack::script_line(lua)));
     }
 
     /// Adds the line of the script to the error of a limit.
@@ -283,9 +282,7 @@ impl Budget {
 
     /// Ends the call with an error that the script cannot catch. Only the first such error counts.
     pub(crate) fn fail(&self, error: Error) -> mlua::Error {
-        if !self.stopped.replace(true) {
-            self.place.take();
-        }
+        self.stopped.set(true);
         // The line that met a limit gets the cost since the last sample.
         if self.sampler.is_on() {
             self.sampler.request();
@@ -320,7 +317,7 @@ impl Budget {
     pub(in crate::script) fn check_limits(&self, lua: &Lua, error: mlua::Error) -> mlua::Error {
         let error = self.classify(lua, error);
         let error = if is_out_of_memory(&error) { self.out_of_memory() } else { error };
-        if self.fatal.borrow().is_some() && self.place.borrow().is_none() {
+        if self.fatal.borrow().is_some() {
             self.note_location(lua);
         }
         error

@@ -4,7 +4,7 @@
 //! with the call. A name that the table does not have is looked up in the machine's own globals, which are
 //! frozen and the same for all. Scripts that cannot change their globals all share one frozen table instead.
 
-use mlua::{FromLuaMulti, Function, IntoLuaMulti, Lua, LuaString, Table};
+use mlua::{Function, Lua, LuaString, Table};
 
 use super::bytecode::global_uses;
 use super::raw::{Stack, briefly};
@@ -57,18 +57,18 @@ impl Globals {
         lua.set_named_registry_value(FROZEN, &frozen).map(|()| frozen)
     }
 
-    /// Runs the function of a script, with globals that no earlier run has changed.
-    pub(in crate::script) fn run<R: FromLuaMulti>(
+    /// Lets `call` run the function of a script, with globals that no earlier run has changed.
+    pub(in crate::script) fn run<R>(
         &self,
         lua: &Lua,
         Loaded { function, needs_new_globals }: &Loaded,
-        arguments: impl IntoLuaMulti,
+        call: impl FnOnce(&Function) -> mlua::Result<R>,
     ) -> mlua::Result<R> {
         if !needs_new_globals {
-            return function.call(arguments);
+            return call(function);
         }
         briefly(lua, |stack| self.renew(stack, function))?;
-        let result = function.call(arguments);
+        let result = call(function);
         // The function stays in the cache, and would keep its last globals alive.
         function.set_environment(self.shared.clone())?;
         result

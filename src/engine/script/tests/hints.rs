@@ -82,6 +82,29 @@ fn text_that_is_a_whole_number_counts_as_one() {
 }
 
 #[test]
+fn one_allocation_past_the_limit_names_its_own_line() {
+    let garbage = "for i = 1, 40 do local _ = ('z'):rep(50000) .. i end";
+    for allocation in [
+        "('y'):rep(9e6)",
+        "s .. s .. s .. s .. s",
+        "`{s}{s}{s}{s}{s}`",
+        "table.create(1e6, 1)",
+        "table.concat({s, s, s, s, s})",
+        "('%s%s%s%s%s'):format(s, s, s, s, s)",
+        "('aaaaa'):gsub('a', s)",
+        "kvdb.json.encode({s, s, s, s, s})",
+    ] {
+        for (before, after) in [("", ""), (garbage, ""), ("local function f()", "end f()")] {
+            let source =
+                format!("local s = ('x'):rep(1e6) {before}\nlocal _ = {allocation}\n{after}");
+            let mut world = World::new(Limits { memory_bytes: 4 << 20, ..limits() });
+            let error = world.run(&source).result.unwrap_err().to_string();
+            assert!(error.ends_with("bytes, reached in script `test` line 2"), "{source}: {error}");
+        }
+    }
+}
+
+#[test]
 fn a_limit_says_where_it_was_reached() {
     let tight = || World::new(Limits { fuel: 100_000, memory_bytes: 4 << 20, ..limits() });
     for source in [

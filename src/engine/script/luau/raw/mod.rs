@@ -16,9 +16,12 @@
 mod wrappers;
 
 use std::ffi::{CStr, c_int, c_void};
+use std::mem::DropGuard;
 
 use mlua::state::RawLua;
-use mlua::{FromLua, FromLuaMulti, IntoLua, IntoLuaMulti, Lua, MultiValue, Table, Value, ffi};
+use mlua::{
+    FromLua, FromLuaMulti, Function, IntoLua, IntoLuaMulti, Lua, MultiValue, Table, Value, ffi,
+};
 
 pub(in crate::script) use self::wrappers::{
     PROXY_STATE, to_number, with_check, with_detour, with_hook,
@@ -88,6 +91,23 @@ pub(crate) fn with_stack<T, R: FromLuaMulti>(
     match result {
         Some(result) => Ok((result?, top?)),
         None => Err(top.err().unwrap_or(mlua::Error::StackError)),
+    }
+}
+
+/// Calls a function. If it fails, `on_error` runs while the call stack still has the frame that failed. It must not allocate
+/// in the VM. There is no other way to find the line of a failed allocation, for which mlua makes no traceback.
+pub(in crate::script) fn call_observed<R: FromLuaMulti>(
+    lua: &Lua,
+    function: &Function,
+    on_error: impl FnOnce(),
+) -> mlua::Result<R> {
+    // SAFETY: the function is the only value on the stack. Luau removes frames only once it has caught the exception.
+    unsafe {
+        lua.exec_raw(function, |state| {
+            let guard = DropGuard::new((), |()| on_error());
+            ffi::lua_call(state, 0, ffi::LUA_MULTRET);
+            DropGuard::dismiss(guard);
+        })
     }
 }
 
