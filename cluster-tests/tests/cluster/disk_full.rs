@@ -453,6 +453,8 @@ mod ci {
                             .collect()
                     };
                     scenario.phase(&format!("round {round}: full with {} keys", stored.len()));
+                    // Writes wait only for a majority, so the node with the slowest disk may still be catching up.
+                    cluster.agree().await;
                     let some: BTreeSet<_> =
                         stored.iter().take(KEPT).map(|serial| (round, *serial)).collect();
                     for id in 1..=3 {
