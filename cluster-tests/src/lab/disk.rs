@@ -75,7 +75,8 @@ impl Disk {
     }
 
     fn attach(&self) -> Result<(), String> {
-        run(shell("mount -t ext4 -o loop,errors=remount-ro").arg(&self.image).arg(&self.mount)).map(drop)
+        run(shell("mount -t ext4 -o loop,errors=remount-ro").arg(&self.image).arg(&self.mount))
+            .map(drop)
     }
 
     fn detach(&self) -> Result<(), String> {
