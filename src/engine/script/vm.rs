@@ -230,7 +230,7 @@ impl Instance {
         let lua = &self.sandbox.lua;
         lua.set_memory_limit(memory_limit)?;
         let ended = self.sandbox.globals.run(lua, function, |function| {
-            raw::call_observed(lua, function, || host.budget.note_location(lua))
+            raw::call_observed(lua, function, || host.budget.note_uncaught(lua))
         });
         lua.set_memory_limit(0)?;
         ended

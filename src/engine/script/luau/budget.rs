@@ -38,6 +38,12 @@ const NO_STEP: (usize, i64) = (0, 1);
 /// Luau's message for an error handler that failed. If a script raises this text, a traceback follows it.
 const HANDLER_FAILED: &str = "error in error handling";
 
+#[cfg(test)]
+thread_local! {
+    /// Counts the calls of [`Budget::stop`], each of which costs an exception.
+    pub(in crate::script) static STOPS: Cell<u64> = const { Cell::new(0) };
+}
+
 /// A result, or the error message that the script gets.
 pub(in crate::script) type OrMessage<T> = std::result::Result<T, String>;
 
@@ -201,8 +207,15 @@ impl Budget {
         Ok(())
     }
 
+    /// Notes the line of an error that the script has not caught: it may be a failed allocation.
+    pub(in crate::script) fn note_uncaught(&self, lua: &Lua) {
+        if !self.stopped.get() {
+            self.note_location(lua);
+        }
+    }
+
     /// Notes the line of a script that is failing, for the message of a limit. Only the first line counts.
-    pub(in crate::script) fn note_location(&self, lua: &Lua) {
+    fn note_location(&self, lua: &Lua) {
         self.place.replace_with(|place| place.take().or_else(|| stack::script_line(lua)));
     }
 
@@ -293,6 +306,8 @@ impl Budget {
 
     /// Ends the call without an error, for `kvdb.exit` and similar functions.
     pub(crate) fn stop(&self) -> mlua::Error {
+        #[cfg(test)]
+        STOPS.set(STOPS.get() + 1);
         self.stopped.set(true);
         stopped_error()
     }

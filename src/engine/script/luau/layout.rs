@@ -182,12 +182,13 @@ impl Layout {
 
     /// Returns true if the top level of the script has called the running host function, and returns right after it.
     pub(in crate::script) fn is_last_statement(self, lua: &Lua) -> bool {
-        // SAFETY: the layout is verified. The outermost frame of a call is its script, whose code ends with `RETURN`.
+        // SAFETY: the layout is verified. The script's frame is next to that of `raw::call_observed`, and its code ends
+        // with `RETURN`.
         !is_in_coroutine(lua)
             && lua.exec_raw_lua(|lua| unsafe {
                 let frame = (*lua.state().cast::<State>()).1;
                 // Operators and loops also call functions, but take a fixed number of results.
-                ffi::lua_stackdepth(lua.state()) == 2 && (*frame).wanted_results <= 0 && {
+                ffi::lua_stackdepth(lua.state()) == 3 && (*frame).wanted_results <= 0 && {
                     let next = (*frame.sub(1)).next_instruction;
                     *next.add(usize::from(*next as u8 == CLOSE_UPVALUES)) as u8 == RETURN
                 }

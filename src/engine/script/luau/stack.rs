@@ -58,7 +58,11 @@ pub(crate) fn call_site(lua: &Lua) -> u64 {
     let mut hash = DefaultHasher::new();
     let mut add = |level| {
         lua.inspect_stack(level, |frame| {
-            (frame.source().short_src, frame.current_line()).hash(&mut hash)
+            let line = frame.current_line();
+            // The frame of `raw::call_observed` is not part of the script.
+            if line.is_some() || lua.inspect_stack(level + 1, |_| ()).is_some() {
+                (frame.source().short_src, line).hash(&mut hash);
+            }
         })
     };
     (1..2 * FRAMES_MAX).find(|level| add(*level).is_none());

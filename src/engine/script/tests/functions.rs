@@ -81,6 +81,23 @@ fn exit_ends_the_script_and_sets_the_status() {
 }
 
 #[test]
+fn only_an_exit_before_the_last_statement_costs_an_exception() {
+    use crate::script::luau::budget::STOPS;
+    for exit in ["kvdb.exit(204)", "kvdb.redirect('/a')", "kvdb.abort(400, 'no')"] {
+        for (source, stops) in [
+            (exit.to_owned(), 0),
+            (format!("return {exit}"), 0),
+            (format!("{exit} kvdb.print('a')"), 1),
+            (format!("pcall(function() {exit} end)"), 1),
+        ] {
+            STOPS.set(0);
+            world().run(&source);
+            assert_eq!(STOPS.get(), stops, "{source}");
+        }
+    }
+}
+
+#[test]
 fn exit_cannot_be_caught() {
     for source in [
         "pcall(kvdb.exit, 202) kvdb.set('a', 'b')",
