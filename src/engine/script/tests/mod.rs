@@ -4,6 +4,7 @@ pub(crate) mod arguments;
 mod compiler;
 mod dates;
 mod examples;
+mod exits;
 mod functions;
 mod fuzz;
 mod get;
