@@ -293,7 +293,7 @@ async fn no_endpoint_ignores_a_field_of_its_body_and_its_schema_says_so() {
     assert_eq!(created.status, 201);
     let document: Value =
         serde_json::from_str(&edge.request("GET /-/openapi.json").await.body).unwrap();
-    let (mut checked, mut wrong) = (0, Vec::new());
+    let (mut checked, mut wrong, mut sparing) = (0, Vec::new(), Vec::new());
     for endpoint in crate::http::endpoints::all() {
         let schemas =
             endpoint.body.iter().map(|media| &document["components"]["schemas"][media.schema.0]);
@@ -306,10 +306,27 @@ async fn no_endpoint_ignores_a_field_of_its_body_and_its_schema_says_so() {
             if !is_rejected || schema["additionalProperties"] != false {
                 wrong.push(format!("{line}: {}", reply.brief()));
             }
+            // The second field keeps the request from being applied.
+            let commented = r#"{"_comment":1,"restriction":1,"txn":[]}"#;
+            if !edge.send(&line, &[OWNER, JSON_BODY], commented).await.body.contains("`_comment`") {
+                sparing.push(line);
+            }
             checked += 1;
         }
     }
     assert!(checked > 20 && wrong.is_empty(), "{checked} bodies: {wrong:#?}");
+    sparing.sort_unstable();
+    sparing.dedup();
+    let documented = [
+        "PATCH /b",
+        "POST /",
+        "POST /-/buckets/b/rotate",
+        "POST /-/buckets/b/tokens",
+        "POST /-/tokens",
+        "POST /b",
+        "POST /b/tokens/",
+    ];
+    assert_eq!(sparing, documented);
 }
 
 #[tokio::test(flavor = "multi_thread")]
