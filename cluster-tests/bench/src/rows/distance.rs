@@ -112,9 +112,9 @@ fn snapshot(testbed: &mut Testbed) -> Result<Measured, String> {
     let relay = Relay::new(testbed.runtime.handle());
     let launch = Launch::of(3).keep_entries(BENCH_KEEP_ENTRIES).relay(&relay);
     let keys: u64 = testbed.settings.scaled(1 << 20, 1 << 16);
-    let (ours, leader) = start_with_purged_log(testbed, &launch, keys)?;
+    let ours = start_with_purged_log(testbed, &launch, keys)?;
     let mebibytes = (keys * SNAPSHOT_VALUE_BYTES as u64) >> 20;
-    let source = RefCell::new(SnapshotSource { ours, leader, relay, last_id: 3 });
+    let source = RefCell::new(SnapshotSource { ours, relay, last_id: 3 });
     let rounds = testbed.settings.rounds.min(SNAPSHOT_ROUNDS_MAX);
     let rounds = testbed.measure_rounds(
         rounds,
@@ -124,15 +124,14 @@ fn snapshot(testbed: &mut Testbed) -> Result<Measured, String> {
     Ok(Measured { rounds, note: format!("{mebibytes} MiB of values; both sides use the relay") })
 }
 
-/// Starts and fills a cluster, and waits until a snapshot has replaced its log. Returns the cluster and its leader.
+/// Starts and fills a cluster, and waits until a snapshot has replaced the log of every node that may lead.
 fn start_with_purged_log(
     testbed: &mut Testbed,
     launch: &Launch,
     keys: u64,
-) -> Result<(KvdbCluster, u64), String> {
+) -> Result<KvdbCluster, String> {
     testbed.clear();
     let mut ours = testbed.start_kvdb("snapshot", launch)?;
-    let leader = ours.leader_id()?;
     let kind = ValueKind::Random(SNAPSHOT_VALUE_BYTES);
     ours.insert(&Dataset { bucket: VALUES, keys: 0..keys, kind })?;
     ours.settle()?;
@@ -140,12 +139,14 @@ fn start_with_purged_log(
     let duration = testbed.settings.scaled(Duration::from_secs(10), Duration::from_millis(500));
     let warmup = Plan { duration, ..testbed.settings.closed(CLIENTS) };
     run_kvdb_load(&warmup, &ours.leader_url()?, testbed.seed(), Operation::Put(KEYS))?;
-    testbed.runtime.block_on(ours.cluster.admin("POST", leader, "/-/cluster/snapshot", ""));
-    wait_for("the leader to purge its log", READY, || {
-        let purged = status(testbed, &ours, leader)?.purged_index;
-        holds(purged > Some(0), || format!("purged to {purged:?}"))
-    })?;
-    Ok((ours, leader))
+    for id in ours.cluster.ids() {
+        testbed.runtime.block_on(ours.cluster.admin("POST", id, "/-/cluster/snapshot", ""));
+        wait_for("a node to purge its log", READY, || {
+            let purged = status(testbed, &ours, id)?.purged_index;
+            holds(purged > Some(0), || format!("node {id} has purged to {purged:?}"))
+        })?;
+    }
+    Ok(ours)
 }
 
 fn status(testbed: &Testbed, ours: &KvdbCluster, id: u64) -> Result<Status, String> {
@@ -155,7 +156,6 @@ fn status(testbed: &Testbed, ours: &KvdbCluster, id: u64) -> Result<Status, Stri
 /// A cluster that has purged its log.
 struct SnapshotSource {
     ours: KvdbCluster,
-    leader: u64,
     relay: Relay,
     last_id: u64,
 }
@@ -163,22 +163,25 @@ struct SnapshotSource {
 impl SnapshotSource {
     /// Returns the speed of a snapshot in MiB/s. It goes to a new node, because a follower would reuse its files.
     fn send(&mut self, testbed: &Testbed, link: Link) -> Result<f64, String> {
+        // A leader whose disk stalls under the load hands over to another node.
+        let leader = self.ours.leader_id()?;
         self.last_id += 1;
         self.relay.set(self.last_id, link);
-        let (dir, before) = (testbed.run_dir.create("snapshot-receiver")?, self.sent(testbed));
+        let dir = testbed.run_dir.create("snapshot-receiver")?;
+        let before = self.sent(testbed, leader);
         self.ours.cluster.add_node_at(place(self.last_id, &dir), CLUSTER_SECRET);
-        let speed = self.measure(testbed, before);
+        let speed = self.measure(testbed, leader, before);
         self.ours.cluster.destroy(self.last_id);
         let (speed, member) = (speed?, format!("/-/cluster/members/{}", self.last_id));
-        testbed.runtime.block_on(self.ours.cluster.admin("DELETE", self.leader, &member, ""));
+        testbed.runtime.block_on(self.ours.cluster.admin("DELETE", leader, &member, ""));
         Ok(speed)
     }
 
-    fn measure(&self, testbed: &Testbed, sent_before: u64) -> Result<f64, String> {
-        let purged = status(testbed, &self.ours, self.leader)?.purged_index;
+    fn measure(&self, testbed: &Testbed, leader: u64, sent_before: u64) -> Result<f64, String> {
+        let purged = status(testbed, &self.ours, leader)?.purged_index;
         // Starting and joining are not part of the transfer.
         wait_for("the snapshot to start", READY, || {
-            holds(self.sent(testbed) > sent_before, || "nothing was sent".to_owned())
+            holds(self.sent(testbed, leader) > sent_before, || "nothing was sent".to_owned())
         })?;
         let started = Instant::now();
         wait_for("the snapshot to be installed", SNAPSHOT_TIME_MAX, || {
@@ -186,11 +189,11 @@ impl SnapshotSource {
             holds(applied >= purged, || format!("applied {applied:?} of {purged:?}"))
         })?;
         let seconds = started.elapsed().as_secs_f64();
-        Ok(((self.sent(testbed) - sent_before) >> 20) as f64 / seconds)
+        Ok(((self.sent(testbed, leader) - sent_before) >> 20) as f64 / seconds)
     }
 
-    fn sent(&self, testbed: &Testbed) -> u64 {
-        let bytes = self.ours.cluster.metric(self.leader, "kvdb_raft_snapshot_sent_bytes_total");
+    fn sent(&self, testbed: &Testbed, leader: u64) -> u64 {
+        let bytes = self.ours.cluster.metric(leader, "kvdb_raft_snapshot_sent_bytes_total");
         testbed.runtime.block_on(bytes).unwrap_or(0)
     }
 }

@@ -124,7 +124,9 @@ impl Loaded {
 fn load_kvdb(testbed: &Testbed, warehouses: usize) -> Result<(KvdbCluster, Loaded), String> {
     let mut nodes = testbed.start_kvdb("tpcc", &Launch::of(3))?;
     let loaded = Loaded::new(testbed, warehouses, nodes.leader_url()?.concat(), &binary())?;
-    Ok((nodes, loaded))
+    // A leader whose disk stalls under the load hands over, and the driver follows no redirect.
+    let url = nodes.leader_url()?.concat();
+    Ok((nodes, Loaded { url, ..loaded }))
 }
 
 fn load_postgres(
